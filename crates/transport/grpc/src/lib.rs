@@ -2,13 +2,15 @@
 //!
 //! ```text
 //!   send ──► queue per lane ──► a connection per lane, one stream ──► Peer/Frames ──► Sink
+//!                          └─► later, an upgraded connection ──────► /etcdd/frames
 //!   call ─────────────────────► one connection per peer ────────────► Peer/Call
 //!   send_snapshot ──► pump ───► a connection of its own, paced ─────► Peer/Snapshot
 //! ```
 //!
 //! This crate connects to peers, but does not listen. The owner of the peer port serves
 //! [`Grpc::router`] beside its other HTTP paths. `proto/etcdd/peer/v1/peer.proto` defines the
-//! messages.
+//! messages. An open lane moves from its gRPC stream to an upgraded connection without HTTP/2, if
+//! the peer and its HTTP server support that (`upgraded.rs`).
 //!
 //! # What it is good for
 //!
@@ -22,7 +24,7 @@
 //! - Frames wait only while their lane connects. If that fails, they are dropped.
 //! - Connections to a peer are opened one after the other. If one cannot be opened, no other is
 //!   tried until the pause after it is over. A peer that connects to this member shortens the
-//!   pause.
+//!   pause. Only the upgrade of a lane that the peer has accepted does not wait for its turn.
 //! - When the last lane to or from a peer has closed, its URLs are probed at once. If all of them
 //!   refuse the connection, the peer is reported as down.
 //! - The invariants of `links` hold: which callers are admitted, when a snapshot is whole, and that
@@ -42,12 +44,14 @@
 //!
 //! # Where to start
 //!
-//! [`Grpc`], then `link` for outgoing and `service` for incoming connections.
+//! [`Grpc`], then `lane` and `link` for outgoing and `service` for incoming connections.
 
+mod lane;
 mod link;
 mod service;
 mod snapshot;
 mod transport;
+mod upgraded;
 mod wire;
 
 pub use links::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};

@@ -1,76 +1,43 @@
 //! Outgoing connections: one for each lane to a peer, one for requests, and one for each snapshot.
 
-use std::error::Error as StdError;
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures_util::StreamExt;
-use links::{Introduction, Refusal, lane_name};
+use links::Introduction;
 use tls::{Connector, innermost};
-use tokio::time;
+use tonic::Request;
 use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Response, Status, Streaming};
-use tracing::{info, warn};
 use transport::Lane;
 use urls::{Target, Url};
 
 use crate::wire;
-use crate::wire::generated::peer_client::PeerClient;
-use crate::wire::generated::{Batch, Nothing};
 
-/// How long a connection is idle before an HTTP/2 ping tests it, and how long the answer may take.
+/// How long a connection is idle before a ping tests it, and how long the answer may take.
 /// A peer that has vanished is noticed within five seconds, as in etcd.
-const TEST_INTERVAL: Duration = Duration::from_secs(2);
-const TEST_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const TEST_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Flow-control window of a stream and of a connection, in bytes: a round trip of 32 ms at 1
 /// Gbit/s.
 const WINDOW_BYTES: u32 = 4 << 20;
 
 /// Connects to peers. The connection for requests is stored and used again.
-pub(crate) struct Dialer(pub(crate) Connector);
+pub(crate) struct Dialer {
+    /// For connections that are upgraded.
+    pub(crate) http1: Connector,
+    pub(crate) http2: Connector,
+}
 
 pub(crate) type Peers = links::Peers<Dialer>;
 pub(crate) type PeerLink = links::PeerLink<Dialer>;
 
 impl links::Dialer for Dialer {
     type Kept = Option<Arc<Channel>>;
-}
-
-/// Keeps the lane connected until the task is dropped.
-pub(crate) async fn run(line: Arc<PeerLink>, lane: Lane) {
-    let queue = &line.queues[lane as usize];
-    let mut complained = String::new();
-    loop {
-        let why = session(&line, lane).await;
-        // The lane was connected since the last warning, so the same reason is logged again.
-        if line.is_open(lane) {
-            complained.clear();
-        }
-        line.set_open(lane, None);
-        // Waiting frames would be outdated when the next attempt succeeds. Frames that were sent
-        // may be lost.
-        if queue.clear() {
-            line.local.sink.unreachable(line.peer.id);
-        }
-        // Each reason is logged once, because a peer that is away would fill the log.
-        if why != complained {
-            warn!(
-                "local-member-id" = %line.local.options.id,
-                "remote-peer-id" = %line.peer.id,
-                "lane" = lane_name(lane),
-                "error" = why,
-                "lost TCP streaming connection with remote peer"
-            );
-            complained = why;
-        }
-        line.pause().await;
-    }
 }
 
 /// Reports each end of the peer's process, until the task is dropped.
@@ -85,7 +52,7 @@ async fn refuses(line: &PeerLink) -> bool {
         let Ok(target) = Target::parse(url, false) else { return false };
         let Ok(uri) = target.uri.parse::<Uri>() else { return false };
         let is_unix = target.socket.is_some();
-        let connecting = connector(line, url, target.socket).call(uri);
+        let connecting = connector(&line.local.dialer.http2, url, target.socket).call(uri);
         match connecting.await.err().map(|error| error.kind()) {
             Some(io::ErrorKind::ConnectionRefused) => {}
             Some(io::ErrorKind::NotFound) if is_unix => {}
@@ -93,48 +60,6 @@ async fn refuses(line: &PeerLink) -> bool {
         }
     }
     !line.peer.urls.is_empty()
-}
-
-/// Connects the lane and waits until the connection ends. Returns why it ended.
-async fn session(line: &PeerLink, lane: Lane) -> String {
-    let mut answer = match line.attempt(open(line, lane)).await {
-        Ok(answer) => answer,
-        Err(why) => return why,
-    };
-    let _counted = line.count_outgoing();
-    line.set_open(lane, Some(Instant::now()));
-    info!(
-        "local-member-id" = %line.local.options.id,
-        "remote-peer-id" = %line.peer.id,
-        "lane" = lane_name(lane),
-        "established TCP streaming connection with remote peer"
-    );
-    match answer.message().await {
-        Ok(_) => "the peer ended the stream".to_owned(),
-        Err(status) => reason(line, &status),
-    }
-}
-
-/// Connects and opens the lane's stream. The peer sends no messages on it, but it ends the stream
-/// to refuse this member.
-async fn open(line: &PeerLink, lane: Lane) -> Result<Streaming<Nothing>, String> {
-    let mut client = PeerClient::new(dial(line).await?);
-    let batches = line.queues[lane as usize].outgoing().map(|frames| Batch { frames });
-    let mut request = introduced(line, batches);
-    wire::write_lane(request.metadata_mut(), lane);
-    let answer = time::timeout(line.local.options.connect_timeout, client.frames(request)).await;
-    let answer = answer.map_err(|_| "the peer did not answer in time".to_owned())?;
-    answer.map(Response::into_inner).map_err(|status| reason(line, &status))
-}
-
-/// Why a stream ended. If the peer refuses this member as removed, reports that to the sink.
-fn reason(line: &PeerLink, status: &Status) -> String {
-    if wire::read_refusal(status) == Some(Refusal::Removed) {
-        line.local.sink.removed(line.peer.id);
-    }
-    // A status with a source describes a local error. Its own message only says that something
-    // failed.
-    status.source().map_or_else(|| status.message().to_owned(), innermost)
 }
 
 /// The connection for requests. Opens it if there is none.
@@ -157,7 +82,7 @@ pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, String> {
     let url = line.url().ok_or("the peer has no URL")?;
     let in_vain = |why: &dyn ToString| format!("cannot connect to {url}: {}", why.to_string());
     let Target { uri, socket } = Target::parse(url, false).map_err(|why| in_vain(&why))?;
-    let connector = connector(line, url, socket);
+    let connector = connector(&line.local.dialer.http2, url, socket);
     let endpoint = Endpoint::from_shared(uri)
         .map_err(|error| in_vain(&error))?
         .http2_keep_alive_interval(TEST_INTERVAL)
@@ -175,8 +100,8 @@ pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, String> {
 }
 
 /// The connector for a URL. `socket` is that of the URL's [`Target`].
-fn connector(line: &PeerLink, url: &str, socket: Option<String>) -> Connector {
-    let connector = line.local.dialer.0.clone();
+pub(crate) fn connector(common: &Connector, url: &str, socket: Option<String>) -> Connector {
+    let connector = common.clone();
     let Some(path) = socket else { return connector };
     // The path in the URL may contain escapes.
     connector.with_unix_socket(url.parse::<Url>().map_or(path, |url| url.host().to_owned()))
@@ -201,6 +126,13 @@ impl Service<Uri> for Once {
             None => Box::pin(ready(Err(io::Error::other("the connection was lost")))),
         }
     }
+}
+
+/// The request that opens a lane.
+pub(crate) fn lane_request<T>(line: &PeerLink, lane: Lane, message: T) -> Request<T> {
+    let mut request = introduced(line, message);
+    wire::write_lane(request.metadata_mut(), lane);
+    request
 }
 
 /// A request with this member's introduction.

@@ -1,5 +1,6 @@
 //! The gRPC service that receives frames, requests and snapshots from peers.
 
+use std::error::Error as StdError;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use futures_util::{Stream, stream};
 use links::{IncomingSnapshots, Meter, NoAnswer, OpenStream, Refusal};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
+use tracing::debug;
 use transport::Lane;
 use units::NodeId;
 
@@ -27,12 +29,6 @@ impl Service {
     pub(crate) fn new(peers: Arc<Peers>) -> Self {
         Self { arrivals: IncomingSnapshots::new(Arc::clone(peers.local())), peers }
     }
-
-    fn admit(&self, metadata: &MetadataMap) -> Result<NodeId, Status> {
-        let caller = wire::read_introduction(metadata)?;
-        self.peers.admit(&caller).map_err(wire::refused)?;
-        Ok(caller.from)
-    }
 }
 
 #[tonic::async_trait]
@@ -43,25 +39,19 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<Batch>>,
     ) -> Result<Response<Self::FramesStream>, Status> {
-        let from = self.admit(request.metadata())?;
-        let lane = wire::read_lane(request.metadata())?;
-        let (peers, batches) = (Arc::clone(&self.peers), request.into_inner());
-        let meter = peers.local().meters.of(from);
-        let counted = peers.get(from).map(|remote| remote.line.count_incoming());
-        let reading = Reading { peers, from, lane, batches, meter, _counted: counted };
+        let lane = IncomingLane::admit(&self.peers, request.metadata())?;
         // The answer has no messages. Polling it reads the lane, and it ends when the lane ends.
-        let answer = stream::try_unfold(reading, |mut reading| async move {
-            let drained = reading.drain().await;
-            if drained.is_err() {
-                reading.meter.broken();
-            }
-            drained.map(|()| None)
+        let answer = stream::try_unfold((lane, request), |(lane, request)| async move {
+            let drained = lane.drain(request.into_inner()).await;
+            drained.inspect_err(|status| lane.fail(status)).map(|()| None)
         });
-        Ok(Response::new(Box::pin(answer)))
+        let mut answer = Response::<Self::FramesStream>::new(Box::pin(answer));
+        wire::offer_upgrade(answer.metadata_mut());
+        Ok(answer)
     }
 
     async fn call(&self, request: Request<Question>) -> Result<Response<Answer>, Status> {
-        let from = self.admit(request.metadata())?;
+        let from = admit(&self.peers, request.metadata())?;
         match links::answer(self.peers.local(), from, request.into_inner().request).await {
             Ok(answer) => Ok(Response::new(Answer { answer: Some(answer) })),
             Err(NoAnswer::None) => Ok(Response::new(Answer { answer: None })),
@@ -73,7 +63,7 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<Piece>>,
     ) -> Result<Response<Verdict>, Status> {
-        let from = self.admit(request.metadata())?;
+        let from = admit(&self.peers, request.metadata())?;
         let mut pieces = request.into_inner();
         let next = async move || snapshot::next(&mut pieces).await;
         let verdict = match self.arrivals.receive(from, next).await {
@@ -85,28 +75,50 @@ impl Peer for Service {
 }
 
 /// The incoming stream of one lane of one peer.
-struct Reading {
+pub(crate) struct IncomingLane {
     peers: Arc<Peers>,
     from: NodeId,
     lane: Lane,
-    batches: Streaming<Batch>,
     meter: Arc<Meter>,
     /// `None` if the peer was removed directly after it was admitted.
     _counted: Option<OpenStream>,
 }
 
-impl Reading {
-    async fn drain(&mut self) -> Result<(), Status> {
-        while let Some(batch) = self.batches.message().await? {
-            // The peer may have been removed after it opened this stream.
-            if self.peers.is_removed(self.from) {
-                return Err(wire::refused(Refusal::Removed));
-            }
-            self.meter.received(batch.frames.iter().map(Bytes::len).sum());
-            for frame in batch.frames {
-                self.peers.local().sink.frame(self.from, self.lane, frame);
-            }
+impl IncomingLane {
+    /// Admits the caller of a request with this metadata.
+    pub(crate) fn admit(peers: &Arc<Peers>, metadata: &MetadataMap) -> Result<Self, Status> {
+        let (from, lane) = (admit(peers, metadata)?, wire::read_lane(metadata)?);
+        let meter = peers.local().meters.of(from);
+        let counted = peers.get(from).map(|remote| remote.line.count_incoming());
+        Ok(Self { peers: Arc::clone(peers), from, lane, meter, _counted: counted })
+    }
+
+    /// Passes a frame to the sink, unless the peer was removed after it opened this stream.
+    pub(crate) fn deliver(&self, frame: Bytes) -> Result<(), Status> {
+        if self.peers.is_removed(self.from) {
+            return Err(wire::refused(Refusal::Removed));
+        }
+        self.meter.received(frame.len());
+        self.peers.local().sink.frame(self.from, self.lane, frame);
+        Ok(())
+    }
+
+    /// Counts the error that has ended the stream.
+    pub(crate) fn fail(&self, error: &dyn StdError) {
+        self.meter.broken();
+        debug!("remote-peer-id" = %self.from, "error" = %error, "the stream of a peer ended");
+    }
+
+    async fn drain(&self, mut batches: Streaming<Batch>) -> Result<(), Status> {
+        while let Some(batch) = batches.message().await? {
+            batch.frames.into_iter().try_for_each(|frame| self.deliver(frame))?;
         }
         Ok(())
     }
+}
+
+fn admit(peers: &Peers, metadata: &MetadataMap) -> Result<NodeId, Status> {
+    let caller = wire::read_introduction(metadata)?;
+    peers.admit(&caller).map_err(wire::refused)?;
+    Ok(caller.from)
 }

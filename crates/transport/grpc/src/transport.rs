@@ -19,7 +19,7 @@ use crate::service::Service;
 use crate::wire::generated::Question;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::peer_server::{PeerServer, SERVICE_NAME};
-use crate::{snapshot, wire};
+use crate::{lane, snapshot, upgraded, wire};
 
 /// The most bytes that tags and lengths add to the frames of one message.
 const FRAMING_BYTES_MAX: usize = 16 << 10;
@@ -39,14 +39,16 @@ impl Grpc {
         runtime: Handle,
         sink: Arc<dyn Sink>,
     ) -> Self {
-        let connector = Connector::new(security, &[b"h2"])
-            .with_connect_timeout(options.connect_timeout)
-            .with_local_address(options.local_address);
-        let dialer = Dialer(connector);
+        let connector = |protocol: &[u8]| {
+            Connector::new(security, &[protocol])
+                .with_connect_timeout(options.connect_timeout)
+                .with_local_address(options.local_address)
+        };
+        let dialer = Dialer { http1: connector(b"http/1.1"), http2: connector(b"h2") };
         let local = LocalMember { options, dialer, runtime, sink, meters: Meters::default() };
         let peers = Peers::new(local, |remote| {
             for lane in Lane::ALL {
-                remote.spawn(link::run(Arc::clone(&remote.line), lane));
+                remote.spawn(lane::run(Arc::clone(&remote.line), lane));
             }
             remote.spawn(link::report_ends(Arc::clone(&remote.line)));
         });
@@ -54,12 +56,14 @@ impl Grpc {
     }
 
     /// The service for incoming connections. The owner of the peer port must serve it over HTTP/2.
+    /// Frames cost less if it also serves HTTP/1 with upgrades.
     pub fn router(&self) -> Router {
         let message_bytes_max =
             self.peers.local().options.frame_bytes_max + BATCH_BYTES_MAX + FRAMING_BYTES_MAX;
         let service = PeerServer::new(Service::new(Arc::clone(&self.peers)))
             .max_decoding_message_size(message_bytes_max);
-        Router::new().route_service(&format!("/{SERVICE_NAME}/{{*method}}"), service)
+        upgraded::router(Arc::clone(&self.peers))
+            .route_service(&format!("/{SERVICE_NAME}/{{*method}}"), service)
     }
 }
 

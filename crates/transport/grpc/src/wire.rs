@@ -13,11 +13,15 @@ pub(crate) mod generated {
     include!(concat!(env!("OUT_DIR"), "/etcdd.peer.v1.rs"));
 }
 
+/// The protocol of upgraded lanes, in the header `Upgrade` and in the offer of a peer.
+pub(crate) const PROTOCOL: &str = "etcdd-frames/1";
+
 const CLUSTER: &str = "x-etcd-cluster-id";
 const FROM: &str = "x-server-from";
 const TO: &str = "x-raft-to";
 const URLS: &str = "x-peerurls";
 const LANE: &str = "etcdd-lane";
+const UPGRADE: &str = "etcdd-upgrade";
 const REFUSAL: &str = "etcdd-refusal";
 
 pub(crate) fn write_introduction(introduction: &Introduction, metadata: &mut MetadataMap) {
@@ -71,6 +75,15 @@ pub(crate) fn read_lane(metadata: &MetadataMap) -> Result<Lane, Status> {
     Lane::ALL.into_iter().find(|lane| word == Some(lane_name(*lane))).ok_or_else(|| {
         Status::invalid_argument(format!("metadata {LANE}: missing or unknown lane"))
     })
+}
+
+/// Tells the sender of a lane that this member accepts upgraded connections.
+pub(crate) fn offer_upgrade(metadata: &mut MetadataMap) {
+    metadata.insert(UPGRADE, AsciiMetadataValue::from_static(PROTOCOL));
+}
+
+pub(crate) fn offers_upgrade(metadata: &MetadataMap) -> bool {
+    text(metadata, UPGRADE) == Some(PROTOCOL)
 }
 
 fn number(metadata: &MetadataMap, name: &'static str) -> Result<u64, Status> {

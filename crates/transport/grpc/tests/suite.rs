@@ -1,10 +1,13 @@
-//! Runs the contract's suite over loopback, with TLS and without, and ends a peer in steps.
+//! Runs the contract's suite over loopback, with and without TLS and upgrades, and ends a peer in
+//! steps.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
+use std::io::{Read, Write, read_to_string};
+use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use harness::{free_address, until};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
@@ -27,6 +30,15 @@ struct Loopback {
     places: BTreeMap<NodeId, ReservedPort>,
     security: Option<Security>,
     timeouts: Timeouts,
+    upgrades: Upgrades,
+}
+
+/// Whether the HTTP server of a member passes upgrades on.
+#[derive(Clone, Copy, Default)]
+enum Upgrades {
+    #[default]
+    Served,
+    Ignored,
 }
 
 /// A certificate that all members present, and that they require from each other.
@@ -56,19 +68,21 @@ struct ReservedPort {
     /// Stays open while the member is stopped, so that no other process gets the port.
     listener: TcpListener,
     runtime: Option<Runtime>,
+    /// Each connection has a weak reference until it is closed or upgraded.
+    http_connections: Arc<()>,
 }
 
 impl Loopback {
-    fn secured() -> Self {
+    fn secured(upgrades: Upgrades) -> Self {
         let security = Some(Security::new());
-        Self { places: BTreeMap::new(), security, timeouts: Timeouts::Endless }
+        Self { places: BTreeMap::new(), security, timeouts: Timeouts::Endless, upgrades }
     }
 
     fn place(&mut self, id: NodeId) -> &mut ReservedPort {
         self.places.entry(id).or_insert_with(|| {
             let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
             listener.set_nonblocking(true).expect("a listener can be made nonblocking");
-            ReservedPort { listener, runtime: None }
+            ReservedPort { listener, runtime: None, http_connections: Arc::default() }
         })
     }
 }
@@ -88,14 +102,20 @@ impl World for Loopback {
             .build()
             .expect("a runtime can be built");
         let security = self.security.as_ref().map(|security| security.settings.clone());
-        let acceptor = security.as_ref().map(|settings| Acceptor::new(settings, &[b"h2"]));
+        let upgrades = self.upgrades;
+        let protocols: &[&[u8]] = match upgrades {
+            Upgrades::Served => &[b"h2", b"http/1.1"],
+            Upgrades::Ignored => &[b"h2"],
+        };
+        let acceptor = security.as_ref().map(|settings| Acceptor::new(settings, protocols));
         let options = self.timeouts.options(cluster, id, urls);
         let security = security.unwrap_or_default();
         let sink = Arc::new(Waiting(sink));
         let transport = Grpc::new(options, &security, runtime.handle().clone(), sink);
         let place = self.place(id);
         let listener = place.listener.try_clone().expect("a listener can be cloned");
-        runtime.spawn(serve(listener, acceptor, transport.router()));
+        let connections = Arc::clone(&place.http_connections);
+        runtime.spawn(serve(listener, acceptor, upgrades, transport.router(), connections));
         place.runtime = Some(runtime);
         Arc::new(transport)
     }
@@ -118,19 +138,31 @@ impl Drop for Loopback {
     }
 }
 
-async fn serve(listener: TcpListener, acceptor: Option<Acceptor>, router: axum::Router) {
+async fn serve(
+    listener: TcpListener,
+    acceptor: Option<Acceptor>,
+    upgrades: Upgrades,
+    router: axum::Router,
+    connections: Arc<()>,
+) {
     let listener = tokio::net::TcpListener::from_std(listener).expect("within a runtime");
     while let Ok((stream, from)) = listener.accept().await {
         let service = TowerToHyperService::new(router.clone());
         let acceptor = acceptor.clone();
+        let counted = Arc::downgrade(&connections);
         tokio::spawn(async move {
+            let _counted = counted;
             let builder = auto::Builder::new(TokioExecutor::new());
-            let Some(acceptor) = acceptor else {
-                drop(builder.serve_connection(TokioIo::new(stream), service).await);
-                return;
+            let stream: Box<dyn tls::Stream> = match acceptor {
+                None => Box::new(stream),
+                Some(acceptor) => Box::new(acceptor.accept(stream, Some(from.ip())).await.ok()?),
             };
-            if let Ok(stream) = acceptor.accept(stream, Some(from.ip())).await {
-                drop(builder.serve_connection(TokioIo::new(stream), service).await);
+            let stream = TokioIo::new(stream);
+            match upgrades {
+                Upgrades::Served => {
+                    builder.serve_connection_with_upgrades(stream, service).await.ok()
+                }
+                Upgrades::Ignored => builder.serve_connection(stream, service).await.ok(),
             }
         });
     }
@@ -143,7 +175,64 @@ fn passes_the_suite() {
 
 #[test]
 fn passes_the_suite_over_tls() {
-    suite::run(&mut || Box::new(Loopback::secured()));
+    suite::run(&mut || Box::new(Loopback::secured(Upgrades::Served)));
+}
+
+#[test]
+fn passes_the_suite_without_upgrades() {
+    suite::run(&mut || {
+        let mut world = Loopback::default();
+        world.upgrades = Upgrades::Ignored;
+        Box::new(world)
+    });
+}
+
+#[test]
+fn passes_the_suite_over_tls_with_only_http2() {
+    suite::run(&mut || Box::new(Loopback::secured(Upgrades::Ignored)));
+}
+
+#[test]
+fn lanes_leave_grpc_and_their_frames_stay_in_order() {
+    const IN_FLIGHT: usize = 1_000;
+    for mut world in [Loopback::default(), Loopback::secured(Upgrades::Served)] {
+        let (heard, peers) = (Recorder::new(), [world.peer(OWN), world.peer(PEER)]);
+        let own = world.start(ClusterId(0xc1), OWN, Recorder::new());
+        let _peer = world.start(ClusterId(0xc1), PEER, heard.clone());
+        own.set_peers(&peers);
+        let (connections, mut sent) = (Arc::clone(&world.place(PEER).http_connections), Vec::new());
+        until("no connection speaks HTTP", || {
+            for number in sent.len()..sent.len() + 5 * IN_FLIGHT {
+                let frame = Bytes::from(format!("{number:200}"));
+                own.send(PEER, Lane::Append, frame.clone());
+                sent.push((OWN, Lane::Append, frame));
+                heard.wait_until("frames arrive", |heard| heard.frames.len() + IN_FLIGHT > number);
+            }
+            Arc::weak_count(&connections) == 0
+        });
+        heard.wait_until("all frames have arrived in order", |heard| heard.frames == sent);
+    }
+}
+
+#[test]
+fn only_a_member_of_the_cluster_gets_an_upgrade() {
+    let address = free_address();
+    let own = TwoSided::start(OWN, &address);
+    own.grpc.set_peers(&[Peer { id: PEER, urls: Vec::new() }]);
+    own.grpc.set_removed(&[NodeId(3)]);
+    for (version, cluster, from, code) in
+        [(1, "c1", 2, "101"), (2, "c1", 2, "400"), (1, "c2", 2, "412"), (1, "c1", 3, "412")]
+    {
+        let request = format!(
+            "GET /etcdd/frames HTTP/1.1\r\nConnection: upgrade\r\n\
+             Upgrade: etcdd-frames/{version}\r\netcdd-lane: append\r\n\
+             x-etcd-cluster-id: {cluster}\r\nx-server-from: {from}\r\nx-raft-to: 1\r\n\r\n"
+        );
+        let mut stream = TcpStream::connect(&address).expect("it listens");
+        stream.write_all(request.as_bytes()).expect("it is open");
+        let status = read_to_string(stream.take(12)).expect("it answers");
+        assert_eq!(status, format!("HTTP/1.1 {code}"), "{request}");
+    }
 }
 
 /// A member whose incoming and outgoing connections can be closed separately.
@@ -168,7 +257,8 @@ impl TwoSided {
         let grpc = Grpc::new(options, &security, outgoing.handle().clone(), heard.clone());
         let listener = TcpListener::bind(address).expect("the port is free");
         listener.set_nonblocking(true).expect("a listener can be made nonblocking");
-        let accepting = incoming.spawn(serve(listener, None, grpc.router()));
+        let accepting =
+            incoming.spawn(serve(listener, None, Upgrades::Served, grpc.router(), Arc::default()));
         Self { grpc, heard, accepting, incoming: Some(incoming), outgoing: Some(outgoing) }
     }
 }

@@ -82,15 +82,23 @@ impl Queue {
 
     /// The frames for a new connection. All earlier [`Outgoing`] streams of this queue end.
     pub fn outgoing(self: &Arc<Self>) -> Outgoing {
+        let outgoing = self.continued();
+        self.lock().taken = false;
+        outgoing
+    }
+
+    /// Like [`outgoing`](Self::outgoing), for a connection that replaces one that still works.
+    /// Frames that the earlier one has taken can still be lost.
+    pub fn continued(self: &Arc<Self>) -> Outgoing {
         let mut state = self.lock();
         state.session += 1;
-        state.taken = false;
-        let session = state.session;
+        let (session, waker) = (state.session, state.waker.take());
+        // A waker may poll its stream, so the lock must be free.
+        drop(state);
         // The earlier stream waits for frames. It must find out that it has ended.
-        if let Some(waker) = state.waker.take() {
+        if let Some(waker) = waker {
             waker.wake();
         }
-        drop(state);
         Outgoing { queue: Arc::clone(self), session }
     }
 

@@ -1,0 +1,132 @@
+//! Accepts upgrades, and reads the frames of their lanes.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::routing::get;
+use bytes::{BufMut, Bytes};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use links::BATCH_BYTES_MAX;
+use parking_lot::Mutex;
+use tls::Stream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::task::{JoinSet, yield_now};
+use tokio::time;
+use tonic::metadata::MetadataMap;
+
+use super::{PATH, PING, PONG, PROTOCOL, timed_out, upgrade_headers};
+use crate::link::{Peers, TEST_INTERVAL};
+use crate::service::IncomingLane;
+
+/// The buffer for short frames. Most of a longer frame is read directly into its own memory.
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// A connection is closed after so many whole intervals between pings without a byte.
+const SILENT_INTERVALS_MAX: u32 = 2;
+
+/// Serves the path for upgrades. The lanes end when the last clone of the router is dropped.
+pub(crate) fn router(peers: Arc<Peers>) -> Router {
+    let lanes = Arc::new(Mutex::new(JoinSet::new()));
+    let answer = move |request: Request| async move { accept(&peers, request, &mut lanes.lock()) };
+    Router::new().route(PATH, get(answer))
+}
+
+fn accept(
+    peers: &Arc<Peers>,
+    request: Request,
+    lanes: &mut JoinSet<()>,
+) -> Result<(StatusCode, HeaderMap), (StatusCode, String)> {
+    let (mut head, _) = request.into_parts();
+    let is_known = head.headers.get(header::UPGRADE).is_some_and(|name| name == PROTOCOL);
+    let Some(upgrade) = head.extensions.remove::<OnUpgrade>().filter(|_| is_known) else {
+        return Err((StatusCode::BAD_REQUEST, format!("expected an upgrade to {PROTOCOL}")));
+    };
+    let lane = IncomingLane::admit(peers, &MetadataMap::from_headers(head.headers))
+        .map_err(|status| (StatusCode::PRECONDITION_FAILED, status.message().to_owned()))?;
+    let bytes_max = peers.local().options.frame_bytes_max;
+    // A `JoinSet` stores the results of ended tasks until they are taken.
+    while lanes.try_join_next().is_some() {}
+    lanes.spawn(async move {
+        // If this HTTP server has no upgrades, the sender gets no ping and logs that.
+        let Ok(socket) = upgrade.await else { return };
+        // A removed peer learns the reason when it connects again.
+        let deliver = |frame| lane.deliver(frame).map_err(io::Error::other);
+        let Err(error) = receive(TokioIo::new(socket), bytes_max, deliver).await;
+        lane.fail(&error);
+    });
+    Ok((StatusCode::SWITCHING_PROTOCOLS, upgrade_headers()))
+}
+
+/// Delivers frames of up to `bytes_max` bytes until the connection ends.
+pub(super) async fn receive(
+    socket: impl Stream + 'static,
+    bytes_max: usize,
+    deliver: impl FnMut(Bytes) -> io::Result<()>,
+) -> io::Result<Infallible> {
+    let (frames, pings) = tokio::io::split(socket);
+    // If a ping cannot be written, the reads fail too, after the frames that have arrived.
+    let mut pinging = JoinSet::new();
+    pinging.spawn(ping(pings));
+    let silent_intervals = AtomicU32::new(0);
+    let silence = async {
+        while silent_intervals.fetch_add(1, Ordering::Relaxed) < SILENT_INTERVALS_MAX {
+            time::sleep(TEST_INTERVAL).await;
+        }
+    };
+    let on_progress = || silent_intervals.store(0, Ordering::Relaxed);
+    tokio::select! {
+        biased;
+        ended = read_frames(frames, bytes_max, on_progress, deliver) => ended,
+        () = silence => Err(timed_out()),
+    }
+}
+
+async fn ping(mut socket: impl AsyncWrite + Unpin) -> io::Result<Infallible> {
+    loop {
+        socket.write_u8(PING).await?;
+        socket.flush().await?;
+        time::sleep(TEST_INTERVAL).await;
+    }
+}
+
+/// Each frame gets a buffer of its own size, because its entries can stay in memory for long.
+async fn read_frames(
+    socket: impl AsyncRead + Unpin,
+    bytes_max: usize,
+    on_progress: impl Fn(),
+    mut deliver: impl FnMut(Bytes) -> io::Result<()>,
+) -> io::Result<Infallible> {
+    let (mut socket, mut turn_bytes) = (BufReader::with_capacity(BUFFER_BYTES, socket), 0);
+    loop {
+        let length = socket.read_u32().await?;
+        on_progress();
+        if length == PONG {
+            continue;
+        }
+        let length = length as usize;
+        if length > bytes_max {
+            let why = format!("a frame has {length} bytes, and the limit is {bytes_max}");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        let mut frame = Vec::with_capacity(length).limit(length);
+        while frame.has_remaining_mut() {
+            if socket.read_buf(&mut frame).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            on_progress();
+        }
+        deliver(frame.into_inner().into())?;
+        turn_bytes += length;
+        if turn_bytes >= BATCH_BYTES_MAX {
+            // The other lanes share this thread.
+            turn_bytes = 0;
+            yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Opens an upgraded connection, and writes the frames of a lane to it.
+//!
+//! The thread that queues a frame also writes it, because waking the lane's task takes longer. That
+//! task writes only long batches, and those for which the socket had no room.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Wake, Waker, ready};
+
+use axum::BoxError;
+use axum::body::Body;
+use axum::http::{Request, Uri, header};
+use bytes::{Buf, BufMut, Bytes};
+use futures_util::{FutureExt, StreamExt, TryFutureExt, future};
+use hyper::client::conn::http1;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use links::Outgoing;
+use parking_lot::Mutex;
+use tls::Stream;
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf};
+use tokio::task::unconstrained;
+use tokio::time;
+use tonic::codegen::Service;
+use transport::Lane;
+use urls::Target;
+
+use super::{PATH, PONG, timed_out, upgrade_headers};
+use crate::link::{PeerLink, TEST_INTERVAL, TEST_TIMEOUT, connector, lane_request};
+
+/// The most bytes that a thread writes when it queues a frame: some ten microseconds with TLS.
+const INLINE_BYTES_MAX: usize = 64 << 10;
+
+/// Frames up to this size are copied behind their length, because each piece of a write has a cost.
+const COPIED_BYTES_MAX: usize = 2 << 10;
+
+/// The most pieces in one write. A batch with more takes several system calls.
+const PIECES_MAX: usize = 16;
+
+/// Opens a connection for the lane, and upgrades it.
+pub(crate) async fn connect(line: &PeerLink, lane: Lane) -> Result<TokioIo<Upgraded>, BoxError> {
+    let url = line.url().ok_or("the peer has no URL")?;
+    let Target { uri, socket } = Target::parse(url, false).map_err(|why| why.to_string())?;
+    let uri: Uri = uri.parse()?;
+    let host = uri.authority().ok_or("the peer's URL has no host")?.as_str();
+    let mut request = Request::get(PATH).header(header::HOST, host).body(Body::empty())?;
+    request.headers_mut().extend(lane_request(line, lane, ()).into_parts().0.into_headers());
+    request.headers_mut().extend(upgrade_headers());
+    let socket = connector(&line.local.dialer.http1, url, socket).call(uri).await?;
+    // Without the box, the compiler cannot show that this future is `Send`.
+    upgrade(socket, request).boxed().await
+}
+
+async fn upgrade(
+    socket: TokioIo<impl Stream + 'static>,
+    request: Request<Body>,
+) -> Result<TokioIo<Upgraded>, BoxError> {
+    let (mut sender, connection) = http1::handshake(socket).await?;
+    let upgrade = sender.send_request(request).and_then(hyper::upgrade::on);
+    let (upgraded, ()) = future::try_join(upgrade, connection.with_upgrades()).await?;
+    let mut socket = TokioIo::new(upgraded);
+    socket.read_u8().await?;
+    Ok(socket)
+}
+
+/// Only answers pings until the event has happened.
+pub(crate) async fn idle_until<T>(
+    socket: &mut impl Stream,
+    event: impl Future<Output = T>,
+) -> io::Result<T> {
+    let mut event = pin!(event);
+    loop {
+        tokio::select! {
+            output = &mut event => return Ok(output),
+            ping = socket.read_u8() => ping?,
+        };
+        socket.write_u32(PONG).await?;
+        socket.flush().await?;
+    }
+}
+
+/// Writes the frames until the connection ends.
+pub(crate) async fn send(
+    socket: impl Stream + 'static,
+    frames: Outgoing,
+) -> io::Result<Infallible> {
+    let (mut pings, socket) = tokio::io::split(socket);
+    let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+    let writer = Arc::new_cyclic(|writer| {
+        let on_frame = Arc::new(WriteOnWake { writer: Weak::clone(writer), task }).into();
+        Mutex::new(FrameWriter { socket, frames, on_frame, unsent: VecDeque::new(), error: None })
+    });
+    loop {
+        tokio::select! {
+            ended = poll_fn(|context| writer.lock().poll_send(context, usize::MAX)) => return ended,
+            ping = time::timeout(TEST_INTERVAL + TEST_TIMEOUT, pings.read_u8()) => {
+                ping.map_err(|_| timed_out())??;
+                writer.lock().answer_ping();
+            }
+        }
+    }
+}
+
+struct FrameWriter<S> {
+    socket: WriteHalf<S>,
+    frames: Outgoing,
+    /// The waker for `frames`. It is registered only while all earlier frames are written.
+    on_frame: Waker,
+    /// The rest of one batch. No piece is empty.
+    unsent: VecDeque<Bytes>,
+    /// The error of a write on another thread, until the task returns it.
+    error: Option<io::Error>,
+}
+
+/// A waker that writes the queued frames itself.
+struct WriteOnWake<S> {
+    writer: Weak<Mutex<FrameWriter<S>>>,
+    task: Waker,
+}
+
+impl<S: Stream> Wake for WriteOnWake<S> {
+    fn wake(self: Arc<Self>) {
+        let Some(writer) = self.writer.upgrade() else { return };
+        let Some(mut writer) = writer.try_lock() else { return self.task.wake_by_ref() };
+        let context = &mut Context::from_waker(&self.task);
+        // The caller may be a busy task, which Tokio would make the lane wait for.
+        let mut sending = unconstrained(poll_fn(|task| writer.poll_send(task, INLINE_BYTES_MAX)));
+        if let Poll::Ready(Err(error)) = sending.poll_unpin(context) {
+            writer.error = Some(error);
+            self.task.wake_by_ref();
+        }
+    }
+}
+
+impl<S: Stream> FrameWriter<S> {
+    /// Writes batches until the queue is empty or the socket is full. Wakes the task for those
+    /// beyond `bytes_max`.
+    fn poll_send(
+        &mut self,
+        task: &mut Context<'_>,
+        bytes_max: usize,
+    ) -> Poll<io::Result<Infallible>> {
+        self.error.take().map_or(Ok(()), Err)?;
+        let mut bytes = 0;
+        while bytes <= bytes_max {
+            ready!(self.poll_write(task))?;
+            let next = self.frames.poll_next_unpin(&mut Context::from_waker(&self.on_frame));
+            let batch = ready!(next).ok_or(io::ErrorKind::ConnectionAborted)?;
+            bytes += batch.iter().map(Bytes::len).sum::<usize>();
+            self.encode(batch)?;
+        }
+        task.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn encode(&mut self, batch: Vec<Bytes>) -> io::Result<()> {
+        let mut copied = Vec::new();
+        for frame in batch {
+            let length = u32::try_from(frame.len()).ok().filter(|length| *length != PONG);
+            let is_copied = frame.len() <= COPIED_BYTES_MAX;
+            copied.reserve(size_of::<u32>() + if is_copied { frame.len() } else { 0 });
+            copied.put_u32(length.ok_or_else(|| io::Error::other("a frame has 4 GiB or more"))?);
+            if is_copied {
+                copied.extend_from_slice(&frame);
+            } else {
+                self.unsent.extend([std::mem::take(&mut copied).into(), frame]);
+            }
+        }
+        self.unsent.extend((!copied.is_empty()).then(|| copied.into()));
+        Ok(())
+    }
+
+    fn poll_write(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.unsent.is_empty() {
+            let mut slices = [IoSlice::new(&[]); PIECES_MAX];
+            for (slice, piece) in slices.iter_mut().zip(&self.unsent) {
+                *slice = IoSlice::new(piece);
+            }
+            let socket = Pin::new(&mut self.socket);
+            let mut written = ready!(match &slices[..self.unsent.len().min(PIECES_MAX)] {
+                [only] => socket.poll_write(task, only),
+                several => socket.poll_write_vectored(task, several),
+            })?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            while let Some(piece) = self.unsent.pop_front_if(|piece| piece.len() <= written) {
+                written -= piece.len();
+            }
+            if let Some(piece) = self.unsent.front_mut() {
+                piece.advance(written);
+            }
+        }
+        Pin::new(&mut self.socket).poll_flush(task)
+    }
+
+    /// Any bytes serve as an answer, so this adds none while some wait.
+    fn answer_ping(&mut self) {
+        if self.unsent.is_empty() {
+            self.unsent.push_back(Bytes::copy_from_slice(&PONG.to_be_bytes()));
+        }
+    }
+}
