@@ -73,6 +73,7 @@ mod changes;
 mod engine;
 mod fault;
 mod file;
+mod fill;
 mod index;
 mod manifest;
 mod memtable;

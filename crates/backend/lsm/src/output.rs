@@ -51,6 +51,8 @@ struct Open {
     writer: Writer,
     /// The same file, because the writer does not offer its size or a sync.
     file: fs::File,
+    /// The size at the last check.
+    bytes: u64,
     synced_bytes: u64,
     name: Name,
 }
@@ -93,6 +95,11 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
+    /// The approximate size of the file that is being written.
+    pub(crate) fn open_bytes(&self) -> u64 {
+        self.open.as_ref().map_or(0, |open| open.bytes)
+    }
+
     /// Returns the files, which are durable.
     pub(crate) fn finish(mut self) -> Result<Vec<File>, Fault> {
         self.end_file()?;
@@ -120,6 +127,7 @@ impl<'a> Output<'a> {
         self.unchecked_bytes = 0;
         self.waiting.drain(..).try_for_each(|record| open.writer.write(record))?;
         let bytes = open.file.metadata()?.len();
+        open.bytes = bytes;
         let unsynced = if self.has_time { UNSYNCED_BYTES_MIN } else { UNSYNCED_BYTES_MAX };
         if bytes >= open.synced_bytes + unsynced {
             if self.is_alone {
@@ -157,7 +165,7 @@ impl Open {
             .use_partitioned_filter()
             .use_meta_partition_size(section_bytes(sample));
         let file = fs::File::options().write(true).open(name.path())?;
-        Ok(Self { writer, file, synced_bytes: 0, name })
+        Ok(Self { writer, file, bytes: 0, synced_bytes: 0, name })
     }
 }
 

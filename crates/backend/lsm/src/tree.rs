@@ -1,9 +1,9 @@
 //! A tree: its memtables, its files, and the state that views see.
 
 use std::collections::HashSet;
-use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::{fs, iter};
 
 use backend::{Batch, Fault};
 use lsm_tree::{InternalValue, SeqNo, ValueType};
@@ -13,6 +13,7 @@ use crate::bounds::FLAT;
 use crate::changes;
 use crate::fault::{self, catch_damage};
 use crate::file::{File, Folder};
+use crate::fill;
 use crate::manifest::Manifest;
 use crate::memtable::Memtable;
 use crate::merging::Merging;
@@ -255,13 +256,14 @@ impl Tree {
     /// Fills an empty tree with records in ascending order and makes them durable.
     pub(crate) fn fill(&self, records: &mut dyn backend::Records) -> Result<(), Fault> {
         assert!(self.state().runs.is_empty(), "only an empty tree can be filled");
-        let mut output = Output::new(&self.folder, self.file_bytes, &[]);
-        output.is_alone = !self.throttle.has_pacer();
         let mut records = FLAT.ascending(records);
-        while let Some((key, value)) = records.next()? {
-            output.push(InternalValue::from_components(key, &*value, FILLED, ValueType::Value))?;
-        }
-        self.add(output.finish()?)
+        let records = iter::from_fn(|| {
+            Some(records.next().transpose()?.map(|(key, value)| {
+                InternalValue::from_components(key, &*value, FILLED, ValueType::Value)
+            }))
+        });
+        let write = if self.throttle.has_pacer() { fill::beside_requests } else { fill::alone };
+        self.add(write(&self.folder, self.file_bytes, records)?)
     }
 
     /// Lets the tree's directory be removed when its last view is dropped.

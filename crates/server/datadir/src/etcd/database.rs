@@ -14,7 +14,7 @@ use bytes::Bytes;
 use state::database::{self, Bucket, Item, KEY, LIMITS, META, OpenState, STORAGE_VERSION, V2};
 use state::{CommonVersion, Level, Published, Version};
 
-use super::parallel::ParallelReplace;
+use super::parallel::with_parallel_replace;
 use crate::directory::refused;
 use crate::progress::{TOLD_EVERY, Tell};
 use crate::target::{Target, create, remove};
@@ -197,13 +197,13 @@ impl Database {
         let versions = self.step((Step::Move, None), tell, |file| {
             // With a member's options, the files have their usual size and need fewer syncs.
             // Replacing the content uses neither the cache nor memtables.
-            let into = ParallelReplace(chosen.engine.open(&engine)?);
+            let into = with_parallel_replace(&chosen.names.engine, chosen.engine.open(&engine)?);
             let sorter = chosen.engine.open_within(
                 &scratch,
                 SCRATCH_CACHE_BYTES,
                 SCRATCH_MEMTABLES_BYTES,
             )?;
-            fill(file, &*sorter, &into)?;
+            fill(file, &*sorter, &*into)?;
             // Limits are written after the keys, in an ordinary batch.
             into.sync()
         })?;

@@ -21,7 +21,12 @@ type Record = (Table, Bytes, Bytes);
 type Chunk = Result<Vec<Record>, Fault>;
 
 /// An engine whose `replace` writes on another thread, while the caller's thread reads the source.
-pub(super) struct ParallelReplace(pub(super) Arc<dyn Backend>);
+struct ParallelReplace(Arc<dyn Backend>);
+
+/// Makes the engine of this name write on another thread in `replace`. `lsm` does that by itself.
+pub(super) fn with_parallel_replace(name: &str, engine: Arc<dyn Backend>) -> Arc<dyn Backend> {
+    if name == "lsm" { engine } else { Arc::new(ParallelReplace(engine)) }
+}
 
 /// Runs `other` on a new thread with this name, and `own` on this one. Waits for both.
 pub(super) fn in_parallel<A: Send, B>(
