@@ -8,6 +8,10 @@ use bytes::{Bytes, BytesMut};
 /// others keeps the whole page in memory, so a page is small.
 const PAGE_BYTES: usize = 16 << 10;
 
+/// Bytes of the first page. At low rates a group has one put, and allocators are fastest up to this
+/// size.
+const FIRST_PAGE_BYTES: usize = 1 << 10;
+
 /// Records of at least this size get their own allocation, so that no page is mostly unused.
 pub(crate) const OWN_BYTES: usize = PAGE_BYTES / 4;
 
@@ -20,6 +24,7 @@ const DRAFT_BYTES_MAX: usize = 1 << 10;
 #[derive(Debug, Default)]
 pub struct Arena {
     page: BytesMut,
+    has_page: bool,
     /// The record that is being encoded.
     draft: Vec<u8>,
 }
@@ -54,7 +59,8 @@ impl Arena {
             return Bytes::copy_from_slice(bytes);
         }
         if self.page.capacity() < bytes.len() {
-            self.page = BytesMut::with_capacity(PAGE_BYTES);
+            let room = if self.has_page { PAGE_BYTES } else { FIRST_PAGE_BYTES.max(bytes.len()) };
+            (self.page, self.has_page) = (BytesMut::with_capacity(room), true);
         }
         self.page.extend_from_slice(bytes);
         self.page.split().freeze()
