@@ -27,6 +27,10 @@ mod frames;
 /// charges. Ordinary requests therefore do not touch the budget.
 const COVERED_BYTES: usize = 4 << 10;
 
+/// The longest read of an HTTP/1 connection. `hyper` doubles its buffer of 8 KiB after a read that
+/// fills it, up to 400 KiB. An idle connection would keep that memory, beyond its fixed charge.
+const HTTP1_READ_BYTES_MAX: usize = (8 << 10) - 1;
+
 /// The unread bytes of one connection.
 #[derive(Debug)]
 pub(crate) struct Unread {
@@ -156,10 +160,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (this, before) = (self.get_mut(), buffer.filled().len());
-        ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
-        if let Some(unread) = &this.unread {
-            unread.received.lock().follow(&buffer.filled()[before..]);
+        let socket = Pin::new(&mut this.socket);
+        let Some(unread) = &this.unread else { return socket.poll_read(context, buffer) };
+        let mut received = unread.received.lock();
+        if received.is_http1 {
+            let room = buffer.remaining().min(HTTP1_READ_BYTES_MAX);
+            let mut short = ReadBuf::new(buffer.initialize_unfilled_to(room));
+            ready!(socket.poll_read(context, &mut short))?;
+            let bytes = short.filled().len();
+            buffer.advance(bytes);
+        } else {
+            ready!(socket.poll_read(context, buffer))?;
         }
+        received.follow(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Received {
     pub(super) overhead: usize,
     /// How many bytes of the preface have arrived.
     preface: usize,
-    is_http1: bool,
+    pub(super) is_http1: bool,
     /// The head of the frame that is arriving, and how many bytes of that frame have arrived.
     head: [u8; FRAME_HEAD_BYTES],
     arrived: usize,

@@ -9,6 +9,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
 use axum::routing::{get, post};
 use budget::{Memory, Purpose};
+use futures_util::TryStreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -53,6 +54,14 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 async fn serve(router: Router) -> SocketAddr {
     serve_with(router, Options::PEERS).await
+}
+
+async fn serve_within(router: Router, memory: &Memory) -> (SocketAddr, watch::Sender<bool>) {
+    let (service, listening) = (for_all_clients(router), listening().await.within(memory.clone()));
+    let address = listening.address().expect("it is bound");
+    let (stop, stopped) = watch::channel(false);
+    tokio::spawn(listening.serve(service, Workers::here(), Options::PEERS, stopped, PATIENCE));
+    (address, stop)
 }
 
 async fn serve_with(router: Router, options: Options) -> SocketAddr {
@@ -154,12 +163,8 @@ async fn bytes_that_a_request_does_not_read_count_in_the_budget() {
         std::future::pending::<()>().await;
         drop(request);
     };
-    let service = for_all_clients(Router::new().route("/", post(never)));
     let memory = Memory::new(512 << 20);
-    let listening = listening().await.within(memory.clone());
-    let address = listening.address().expect("it is bound");
-    let (_stop, stopped) = watch::channel(false);
-    tokio::spawn(listening.serve(service, Workers::here(), Options::PEERS, stopped, PATIENCE));
+    let (address, _stop) = serve_within(Router::new().route("/", post(never)), &memory).await;
     let mut client = Client::connect(address).await;
     client.write(&frame(HEADERS, END_HEADERS, 1, REQUEST)).await;
     client.write(&frame(DATA, 0, 1, &[0; 1 << 10]).repeat(BYTES >> 10)).await;
@@ -168,6 +173,23 @@ async fn bytes_that_a_request_does_not_read_count_in_the_budget() {
     client.write(&frame(RST_STREAM, 0, 1, CANCEL)).await;
     client.ping().await;
     assert!(memory.used(Purpose::Connection) < BYTES);
+}
+
+#[tokio::test]
+async fn a_long_body_does_not_enlarge_the_buffer_of_an_http1_connection() {
+    let measure = async |body: Body| {
+        let pieces = body.into_data_stream().map_ok(|piece| piece.len());
+        let pieces: Vec<usize> = pieces.try_collect().await.expect("it arrives");
+        let long = pieces.iter().filter(|bytes| **bytes > 16 << 10).count();
+        format!("{} bytes, {long} long pieces, done", pieces.iter().sum::<usize>())
+    };
+    let router = Router::new().route("/", post(measure));
+    let (address, _stop) = serve_within(router, &Memory::new(512 << 20)).await;
+    let mut client = TcpStream::connect(address).await.expect("it listens");
+    let head = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n";
+    client.write_all(&[head.to_vec(), vec![0; 1_000_000]].concat()).await.expect("written");
+    let answer = answer(&mut client).await;
+    assert!(answer.ends_with("1000000 bytes, 0 long pieces, done"), "{answer}");
 }
 
 #[tokio::test]
