@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use budget::Purpose;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use host::LeaseKeys;
 use parking_lot::RwLock;
@@ -39,6 +40,7 @@ impl Service {
         caller: &Caller,
         mut request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
+        self.require_memory_for_lease()?;
         if request.id == 0 {
             request.id = self.fresh_lease_id();
         }
@@ -147,6 +149,20 @@ impl Service {
 }
 
 impl Service {
+    /// Refuses a new lease while leases fill their share of the budget.
+    fn require_memory_for_lease(&self) -> Result<(), Status> {
+        let memory = self.handle.memory();
+        let bytes_max = memory.lease_bytes_max();
+        if memory.used(Purpose::Lease) < bytes_max {
+            return Ok(());
+        }
+        memory.count_refusal(Purpose::Lease, bytes_max);
+        Err(Status::resource_exhausted(format!(
+            "etcdserver: leases would take more than {bytes_max} bytes, their share of \
+             --memory-limit; revoke some, or raise the limit"
+        )))
+    }
+
     /// An id for a new lease. It is unique in the cluster like the id of a request, and positive.
     fn fresh_lease_id(&self) -> i64 {
         loop {

@@ -193,6 +193,12 @@ impl Memory {
         self.count_refusal(purpose, bytes)
     }
 
+    /// Like [`refuse`](Self::refuse), if only a share is used up. No connection is closed for it.
+    pub fn count_refusal(&self, purpose: Purpose, bytes: usize) -> Exhausted {
+        self.0.refusals[purpose as usize].fetch_add(1, Relaxed);
+        Exhausted { purpose, bytes, limit: self.0.limit }
+    }
+
     /// Whether tasks wait for memory, or little is left. Work that can be postponed should be.
     /// Clients that only wait for their own share do not make memory tight.
     #[must_use]
@@ -211,6 +217,13 @@ impl Memory {
     #[must_use]
     pub fn largest_grant(&self) -> usize {
         self.0.shares.work - 2 * self.0.reserve()
+    }
+
+    /// The share of leases. They stay as long as their clients want, so most of the memory for work
+    /// must remain for requests.
+    #[must_use]
+    pub fn lease_bytes_max(&self) -> usize {
+        self.0.shares.work / 4
     }
 
     /// How many tasks wait for memory.
@@ -233,11 +246,6 @@ impl Memory {
     /// Whether tasks wait for unreserved grants to be returned, or have since the last call.
     pub(crate) fn was_capped(&self) -> bool {
         self.0.was_capped.swap(false, Relaxed) || self.waiting() > 0
-    }
-
-    fn count_refusal(&self, purpose: Purpose, bytes: usize) -> Exhausted {
-        self.0.refusals[purpose as usize].fetch_add(1, Relaxed);
-        Exhausted { purpose, bytes, limit: self.0.limit }
     }
 
     fn try_take_from(

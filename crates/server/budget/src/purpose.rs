@@ -23,6 +23,8 @@ pub enum Purpose {
     View,
     /// The buffers and streams of a connection.
     Connection,
+    /// Leases and their deadlines.
+    Lease,
 }
 
 /// The budget has no room for a grant.
@@ -54,6 +56,7 @@ impl Purpose {
         Self::Watcher,
         Self::View,
         Self::Connection,
+        Self::Lease,
     ];
 
     /// The name in messages and metrics.
@@ -69,6 +72,7 @@ impl Purpose {
             Self::Watcher => "watcher",
             Self::View => "view",
             Self::Connection => "connection",
+            Self::Lease => "lease",
         }
     }
 }

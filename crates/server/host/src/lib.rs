@@ -65,6 +65,7 @@ mod error;
 mod handle;
 mod inbox;
 mod latest;
+mod lease_memory;
 mod log_lines;
 mod metrics_page;
 mod monitoring;

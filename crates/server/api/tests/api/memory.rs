@@ -1,9 +1,11 @@
-//! Reads within the member's budget of memory.
+//! Reads and leases within the member's budget of memory.
 
 use budget::Purpose;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
+use proto::etcdserverpb::{
+    LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use tonic::Code;
 
 use crate::world::{World, get, put, within};
@@ -16,6 +18,21 @@ async fn filled() -> World {
     }
     world.kv().put(put("s", "small")).await.expect("it is put");
     world
+}
+
+/// A member with the least memory, and so many values of 80 kB.
+async fn with_large_values(count: usize) -> World {
+    let world = World::with_memory(256 << 20).await;
+    let value = "v".repeat(80_000);
+    for number in 0..count {
+        world.kv().put(put(&format!("k{number}"), &value)).await.expect("it is put");
+    }
+    world
+}
+
+async fn sorted_keys(world: &World) -> usize {
+    let sorted = world.kv().max_decoding_message_size(usize::MAX).range(newest_first()).await;
+    sorted.expect("it fits").into_inner().kvs.len()
 }
 
 fn newest_first() -> RangeRequest {
@@ -52,12 +69,32 @@ async fn without_memory_large_reads_are_refused_and_small_ones_are_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sorted_range_may_take_most_of_the_budget() {
-    let world = World::with_memory(256 << 20).await;
-    let value = "v".repeat(80_000);
-    for number in 0..150 {
-        world.kv().put(put(&format!("k{number}"), &value)).await.expect("it is put");
-    }
+    let world = with_large_values(150).await;
     let _connections = world.handle.memory().charge(Purpose::Connection, 1 << 20);
-    let sorted = world.kv().max_decoding_message_size(usize::MAX).range(newest_first()).await;
-    assert_eq!(sorted.expect("it fits").into_inner().kvs.len(), 150);
+    assert_eq!(sorted_keys(&world).await, 150);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_is_refused_while_leases_fill_their_share() {
+    let world = World::with_memory(256 << 20).await;
+    let memory = world.handle.memory();
+    let _others = memory.charge(Purpose::Lease, memory.lease_bytes_max() - 1);
+    let grant = async |id| world.lease().lease_grant(LeaseGrantRequest { id, ttl: 600 }).await;
+    grant(1).await.expect("the share has room");
+    let status = grant(2).await.unwrap_err();
+    assert_eq!((status.code(), memory.refusals(Purpose::Lease)), (Code::ResourceExhausted, 1));
+    assert!(status.message().contains("--memory-limit"), "{status}");
+    world.kv().put(PutRequest { lease: 1, ..put("k", "v") }).await.expect("it is put");
+    world.lease().lease_revoke(LeaseRevokeRequest { id: 1 }).await.expect("it exists");
+    grant(2).await.expect("the share has room again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sorted_range_asks_only_for_the_memory_that_leases_and_watchers_leave() {
+    let world = with_large_values(80).await;
+    let memory = world.handle.memory();
+    for purpose in [Purpose::Lease, Purpose::Watcher] {
+        let _lasting = memory.charge(purpose, memory.lease_bytes_max());
+        assert_eq!(sorted_keys(&world).await, 80, "beside {purpose:?}");
+    }
 }

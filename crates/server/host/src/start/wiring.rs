@@ -17,6 +17,7 @@ use crate::disks::{
 };
 use crate::inbox::{Inbox, QUESTIONS_MAX, Recipients};
 use crate::latest::Latest;
+use crate::lease_memory::LeaseMemory;
 use crate::log_lines;
 use crate::metrics_page::MetricsPage;
 use crate::monitoring::Metrics;
@@ -160,6 +161,7 @@ impl Foundation {
             reads: Arc::new(reads),
             second_engine: Arc::default(),
             snapshot_states: parking_lot::Mutex::default(),
+            lease_memory: LeaseMemory::new(&self.memory, self.latest.published().leases),
             may_differ: Notify::new(),
             tokens: Arc::new(Tokens::new(config.token_ttl)),
             timers_handled_ms: AtomicU64::new(0)

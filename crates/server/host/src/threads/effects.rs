@@ -34,6 +34,7 @@ use crate::disks::{
 };
 use crate::error::{Error, StopReason};
 use crate::latest::{JournalHealth, Latest};
+use crate::lease_memory::LeaseMemory;
 use crate::log_lines;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, SnapshotPurpose};
@@ -88,6 +89,7 @@ pub(crate) struct Effects {
     pub(crate) spool: Arc<Spool>,
     pub(crate) stores: Arc<Stores>,
     pub(crate) tokens: Arc<Tokens>,
+    pub(crate) lease_memory: LeaseMemory,
     pub(crate) runtime: Runtime,
     pub(crate) journal: Option<Arc<JournalJobs>>,
     /// Takes the commands that the state machine wants proposed.
@@ -352,6 +354,7 @@ impl Effects {
             return Err(StopReason::cannot_reach_etcd());
         }
         log_lines::cluster_changes(&self.latest, published);
+        self.lease_memory.set(published.leases);
         self.latest.publish(Arc::clone(published));
         self.peers.update(published);
         self.engine_sync.note_published(published.applied.index);

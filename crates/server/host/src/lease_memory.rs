@@ -1,0 +1,42 @@
+//! Counts leases in the memory budget. Unlike keys, all of them are in memory.
+
+use budget::{Grant, Memory, Purpose};
+use parking_lot::Mutex;
+
+/// The memory of a lease on a leader, in maps whose nodes are half full. Followers count the same,
+/// because each of them can become the leader.
+const LEASE_BYTES: usize = 256;
+
+/// The grant for the leases of the published state.
+pub(crate) struct LeaseMemory {
+    grant: Mutex<Grant>,
+    /// A restore or a member with a higher limit can add leases beyond their share. Those are not
+    /// counted, because they would leave no memory for requests.
+    bytes_max: usize,
+}
+
+impl LeaseMemory {
+    pub(crate) fn new(memory: &Memory, leases: usize) -> Self {
+        let grant = Mutex::new(memory.charge(Purpose::Lease, 0));
+        let this = Self { grant, bytes_max: memory.lease_bytes_max() };
+        this.set(leases);
+        this
+    }
+
+    pub(crate) fn set(&self, leases: usize) {
+        self.grant.lock().resize(self.bytes_max.min(leases * LEASE_BYTES));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leases_beyond_their_share_leave_memory_for_requests() {
+        let memory = Memory::new(256 << 20);
+        let _leases = LeaseMemory::new(&memory, 10_000_000);
+        assert_eq!(memory.used(Purpose::Lease), memory.lease_bytes_max());
+        assert!(memory.try_take(Purpose::Request, 4 << 20).is_ok());
+    }
+}
