@@ -4,6 +4,7 @@
 //! figures of a row are measured close in time. Rows of puts, gets and transactions have a third
 //! side, the floor: a server that only receives, replicates, syncs and answers.
 
+mod disk;
 mod floor;
 pub(crate) mod loads;
 mod profile;

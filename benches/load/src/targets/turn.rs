@@ -7,6 +7,7 @@ use std::time::Instant;
 use integration::{Cluster, Process, eventually};
 use proto::etcdserverpb::{CompactionRequest, RangeRequest};
 
+use super::disk::seconds_to_write;
 use super::loads::{
     KEYS, LARGE_VALUE_BYTES, LoadRunner, Measurement, WORK_MAX, failures, rest, throughput,
 };
@@ -30,6 +31,9 @@ const VERSIONS: usize = 10;
 
 /// The large keys that are written at once, and again after a failure.
 const STEP_KEYS: usize = 2_000;
+
+/// The disk alone writes the values of so many transactions, which takes about a second.
+const DISK_TRANSACTIONS: usize = 20_000;
 
 /// Puts per second during a snapshot or a compaction.
 const UPKEEP_PUTS: u32 = 500;
@@ -132,6 +136,7 @@ impl<'a> Turn<'a> {
             Row::Compact => self.upkeep(1.5, Self::compact)?,
             Row::Restore => self.restore()?,
             Row::Pages => self.pages()?,
+            Row::Txn => self.transactions()?,
             _ => self.runner().measure(row)?,
         })
     }
@@ -139,6 +144,16 @@ impl<'a> Turn<'a> {
     fn runner(&mut self) -> LoadRunner {
         let (endpoints, pids) = (leader_first(&mut self.cluster), self.pids.clone());
         LoadRunner { endpoints, pids, keys: self.keys, measurement: self.measurement }
+    }
+
+    fn transactions(&mut self) -> Result<Vec<Figure>, Broken> {
+        let mut figures = self.runner().measure(Row::Txn)?;
+        rest(&self.pids)?;
+        // Each member writes a value to its log and to its engine.
+        let bytes = DISK_TRANSACTIONS * self.pids.len() * 2 * LARGE_VALUE_BYTES;
+        let micros = seconds_to_write(bytes as u64)? * 1e6 / DISK_TRANSACTIONS as f64;
+        figures.push(Figure("the disk alone, µs for the values of each", micros, Goal::Cost));
+        Ok(figures)
     }
 
     fn pages(&mut self) -> Result<Vec<Figure>, Broken> {
@@ -207,10 +222,13 @@ impl<'a> Turn<'a> {
         if keys != self.keys as u64 {
             return Err(Broken(format!("the restored member has {keys} of {} keys", self.keys)));
         }
+        rest(&pids(&mut self.cluster))?;
+        let disk_seconds = seconds_to_write(file.metadata()?.len())?;
         Ok(vec![
             Figure("seconds", seconds, Goal::Lower(1.0)),
             Figure("tool's CPU seconds", cpu_seconds, Goal::Cost),
             Figure("seconds until the member serves", started, Goal::Cost),
+            Figure("the disk alone, seconds for the file", disk_seconds, Goal::Cost),
         ])
     }
 
