@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 use crate::file::{File, Folder};
 use crate::output::Output;
 
-/// One thread writes a file while the other one waits for the sync of the previous file.
-const WRITERS: usize = 2;
+/// One thread writes a file while the others wait for the syncs of previous files.
+const WRITERS: usize = 4;
 /// The size of the records that are passed to a writer at once. Waking a thread costs much less
 /// than writing them.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The chunks that wait for a writer.
-const CHUNKS_MAX: usize = 8;
+const CHUNKS_MAX: usize = 16;
 
 /// Writes the files on this thread, and syncs them in pieces, because the disk serves requests.
 pub(crate) fn beside_requests(

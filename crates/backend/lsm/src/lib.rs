@@ -85,6 +85,7 @@ mod runs;
 mod scan;
 mod tree;
 mod vacated;
+mod value;
 mod view;
 
 pub use engine::{LsmBackend, Options};

@@ -21,6 +21,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::bounds::Within;
 use crate::index::{Index, excerpt};
+use crate::value::copied;
 use crate::view::COPIED_BYTES_MAX;
 
 /// The number of possible table numbers.
@@ -192,7 +193,7 @@ impl Memtable {
         leaves.inspect(|leaf| self.prefetch(leaf)).flatten().map(|at| {
             let Record { key, seqno, value } = self.record(&self.versions[at as usize]);
             let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
-            InternalValue::from_components(key, value.unwrap_or_default(), seqno, kind)
+            InternalValue::from_components(key, copied(value.unwrap_or_default()), seqno, kind)
         })
     }
 

@@ -21,6 +21,7 @@ use crate::output::Output;
 use crate::pace::{Job, Pace, Throttle};
 use crate::plan::{Plan, WasteLimit, affordable, choose};
 use crate::runs::{Extent, of_table, stack};
+use crate::value::copied;
 use crate::view::{LsmView, State};
 
 /// The number of merges in a defragmentation that are allowed for data written in the meantime.
@@ -259,7 +260,7 @@ impl Tree {
         let mut records = FLAT.ascending(records);
         let records = iter::from_fn(|| {
             Some(records.next().transpose()?.map(|(key, value)| {
-                InternalValue::from_components(key, &*value, FILLED, ValueType::Value)
+                InternalValue::from_components(key, copied(&value), FILLED, ValueType::Value)
             }))
         });
         let write = if self.throttle.has_pacer() { fill::beside_requests } else { fill::alone };

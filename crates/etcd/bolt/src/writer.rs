@@ -21,6 +21,9 @@ const BYTES_PER_PADDING: usize = 10;
 const CHILDREN_MIN: usize = 2;
 /// With writes of this size, the cost of system calls is negligible.
 const FILE_BUFFER_BYTES: usize = 256 << 10;
+/// Values are copied in such pieces. For longer ones glibc can use `rep movsb`, which is many times
+/// slower on some processors of AMD.
+const COPY_BYTES_MAX: usize = 2 << 10;
 
 /// Writes the pages of a file in sequence, from page 2 on. Equal calls produce equal bytes.
 ///
@@ -226,7 +229,8 @@ impl Draft {
         let (key_bytes, value_bytes) = (key.len() as u32, value.len() as u32);
         self.elements.push(Element { key_bytes, value_bytes, ..element });
         self.data.extend_from_slice(key);
-        self.data.extend_from_slice(value);
+        self.data.reserve(value.len());
+        value.chunks(COPY_BYTES_MAX).for_each(|piece| self.data.extend_from_slice(piece));
     }
 
     fn split_off(&mut self, index: usize) -> Self {

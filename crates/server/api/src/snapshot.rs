@@ -24,8 +24,8 @@ const MESSAGE_BYTES: usize = 32 << 10;
 /// Messages that wait for the client. They bridge the time to wake a thread.
 const QUEUED_MAX: usize = 16;
 
-/// Chunks that wait to be cut into messages. With two, reading and sending overlap.
-const CHUNKS_MAX: usize = 2;
+/// Chunks that wait to be cut into messages. They bridge the rests of the thread that reads.
+const CHUNKS_MAX: usize = 8;
 
 impl Service {
     pub(crate) async fn snapshot(
