@@ -234,10 +234,7 @@ impl Service {
         tried: Allowance,
     ) -> Result<Admitted, Status> {
         let (memory, Collected { purpose, copies, bytes_max }) = (self.handle.memory(), collected);
-        // Waiting does not free the memory of these purposes.
-        let lasting = [Purpose::Connection, Purpose::Watcher, Purpose::Lease];
-        let standing = lasting.into_iter().map(|purpose| memory.used(purpose)).sum::<usize>()
-            + memory.largest_grant() / SPARED_FRACTION;
+        let standing = memory.lasting_bytes() + memory.largest_grant() / SPARED_FRACTION;
         let largest = (memory.largest_grant().saturating_sub(standing) / copies).max(SMALL_BYTES);
         let (wanted, least) = if tried.keys.is_some() {
             (LONG_BYTES.min(largest), SHORT_BYTES.min(largest))

@@ -24,6 +24,9 @@ const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Small grants and queued requests each have this fraction of the memory for work reserved.
 const RESERVE_DIVISOR: usize = 8;
 
+/// The purposes whose memory stays as long as their clients want. Waiting does not free it.
+const LASTING: [Purpose; 3] = [Purpose::Connection, Purpose::Watcher, Purpose::Lease];
+
 /// The memory budget of a member. Clones share it.
 #[derive(Clone)]
 pub struct Memory(Arc<Ledger>);
@@ -204,7 +207,9 @@ impl Memory {
     #[must_use]
     pub fn is_tight(&self) -> bool {
         let large = self.0.pools[Pool::Large as usize].load(Relaxed);
-        self.0.is_short.load(Relaxed) || !self.0.fits(Pool::Large, large + self.0.reserve())
+        self.0.is_short.load(Relaxed)
+            || self.0.lasting_excess() > 0
+            || !self.0.fits(Pool::Large, large + self.0.reserve())
     }
 
     /// The bytes that are granted for a purpose.
@@ -224,6 +229,12 @@ impl Memory {
     #[must_use]
     pub fn lease_bytes_max(&self) -> usize {
         self.0.shares.work / 4
+    }
+
+    /// The bytes that connections, watchers and leases have together.
+    #[must_use]
+    pub fn lasting_bytes(&self) -> usize {
+        self.0.lasting_bytes()
     }
 
     /// How many tasks wait for memory.
@@ -403,6 +414,17 @@ impl Ledger {
         self.shares.work / RESERVE_DIVISOR
     }
 
+    fn lasting_bytes(&self) -> usize {
+        LASTING.into_iter().map(|purpose| self.purposes[purpose as usize].load(Relaxed)).sum()
+    }
+
+    /// The lasting bytes that would leave less than one reserve for large grants. They do not count
+    /// against other grants, because a large request would otherwise never be served. A common
+    /// limit would let a flood of watchers lock out new connections.
+    fn lasting_excess(&self) -> usize {
+        self.lasting_bytes().saturating_sub(self.shares.work - 3 * self.reserve())
+    }
+
     /// Queued requests leave room for the requests that they wait for.
     fn queued_max(&self) -> usize {
         self.shares.work / 2
@@ -440,7 +462,8 @@ impl Ledger {
         let size = |of: Pool| if of == pool { bytes } else { self.pools[of as usize].load(SeqCst) };
         let (small, queued) = (size(Pool::Small).max(reserve), size(Pool::Queued).max(reserve));
         queued <= self.queued_max()
-            && small + queued + size(Pool::Large) + size(Pool::Unreserved) <= work
+            && small + queued + size(Pool::Large) + size(Pool::Unreserved)
+                <= work + self.lasting_excess()
     }
 }
 

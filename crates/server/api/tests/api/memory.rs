@@ -90,6 +90,16 @@ async fn a_lease_is_refused_while_leases_fill_their_share() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_large_put_is_served_while_leases_watchers_and_connections_fill_their_shares() {
+    let world = World::with_memory(256 << 20).await;
+    let memory = world.handle.memory();
+    let _lasting = [(Purpose::Lease, 4), (Purpose::Watcher, 2), (Purpose::Connection, 3)]
+        .map(|(purpose, divisor)| memory.charge(purpose, memory.shares().work / divisor));
+    let large = PutRequest { value: vec![7; 1 << 20].into(), ..put("k", "") };
+    world.kv().put(large).await.expect("it is put");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_sorted_range_asks_only_for_the_memory_that_leases_and_watchers_leave() {
     let world = with_large_values(80).await;
     let memory = world.handle.memory();

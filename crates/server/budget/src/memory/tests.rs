@@ -98,3 +98,14 @@ async fn waiting_for_the_own_share_does_not_make_memory_tight() {
     assert!(memory.take_unreserved(Purpose::Request, MIB).await.is_err());
     assert!(memory.was_short());
 }
+
+#[test]
+fn connections_watchers_and_leases_leave_an_eighth_for_large_grants() {
+    let memory = Memory::new(256 << 20);
+    let (work, eighth) = (memory.shares().work, memory.shares().work / 8);
+    let _lasting = LASTING.map(|purpose| memory.charge(purpose, work / 3));
+    assert!(memory.is_tight());
+    assert!(memory.try_take_unreserved(Purpose::Request, eighth).is_ok());
+    let _request = memory.try_take(Purpose::Request, eighth).expect("it has room");
+    assert!(memory.try_take(Purpose::Request, MIB).is_err());
+}
