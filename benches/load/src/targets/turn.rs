@@ -1,5 +1,7 @@
 //! One server with one store, and the measurements on it.
 
+use std::fs::File;
+use std::io;
 use std::path::PathBuf;
 use std::process::{self, Command};
 use std::time::Instant;
@@ -209,6 +211,9 @@ impl<'a> Turn<'a> {
         let member = &mut self.cluster.members[0];
         member.kill();
         member.wipe();
+        // etcd's `etcdctl` leaves its file in the kernel's cache, and etcdd's does not. Both
+        // restores must read from the same place.
+        io::copy(&mut File::open(&file)?, &mut io::sink())?;
         rustix::fs::sync();
         let (cpu_before, began) = (cpu_with_children(process::id())?, Instant::now());
         finish(&mut member.restore_command(&self.programs.etcdutl, &file, &member.listing()))?;
