@@ -78,15 +78,13 @@ impl Options {
             return Ok(binaries.clone());
         }
         for (package, features) in self.features_by_program()? {
-            let mut build = Command::new(env!("CARGO"));
-            build.args(["build", "--release", "--package", package, "--features", &features]);
-            finish(&mut build)?;
+            finish(&mut release_build(package, &features))?;
         }
         Ok(build::target()?.join("release"))
     }
 
     /// The features to enable for each package. Not every package has every feature.
-    fn features_by_program(&self) -> Result<Vec<(&'static str, String)>, String> {
+    pub(crate) fn features_by_program(&self) -> Result<Vec<(&'static str, String)>, String> {
         let wanted: Vec<&str> = self.features.iter().flat_map(|all| all.split(',')).collect();
         let packages = metadata()?.packages;
         let having = |feature: &str, name: &str| {
@@ -104,6 +102,13 @@ impl Options {
         };
         Ok(PROGRAMS.iter().map(|(name, _)| (*name, of(name))).collect())
     }
+}
+
+/// The command that builds a package in the release profile, with these further features.
+pub(crate) fn release_build(package: &str, features: &str) -> Command {
+    let mut build = Command::new(env!("CARGO"));
+    build.args(["build", "--release", "--package", package, "--features", features]);
+    build
 }
 
 fn copy_pages(from: &Path, into: &Path) -> Result<(), String> {
@@ -190,7 +195,7 @@ fn completion(program: &Path, shell: &str) -> Result<String, String> {
     build::output(Command::new(program).args(["completion", shell]))
 }
 
-fn copy(file: &Path, folder: &Path) -> Result<(), String> {
+pub(crate) fn copy(file: &Path, folder: &Path) -> Result<(), String> {
     let name = file.file_name().ok_or_else(|| format!("{} is not a file", file.display()))?;
     let copied = fs::copy(file, folder.join(name));
     copied.map(drop).map_err(|error| failed("copying", file, &error))

@@ -92,8 +92,7 @@ fn measure(
     let puts = p99(Load::Put { keys, value_bytes: VALUE_BYTES })?;
     let memory = Usage::of(&pids)?.resident_bytes as f64 / MIB;
     let mut pool = connect()?;
-    let snapshot = framed(&SnapshotRequest {});
-    let snapshot = seconds(&mut pool, "/etcdserverpb.Maintenance/Snapshot", &snapshot)?;
+    let snapshot = snapshot_seconds(&mut pool)?;
     let answer = pool.ask(RANGE, &get_any(), PATIENCE).map_err(|failure| failure.to_string())?;
     let revision = number_of(bytes_of(&answer, 1).unwrap_or_default(), 3).cast_signed();
     let compaction = framed(&CompactionRequest { revision, physical: true });
@@ -104,6 +103,11 @@ fn measure(
     member.process().wait_for_line(side.server.ready_line(), PATIENCE)?;
     let start = began.elapsed().as_secs_f64();
     Ok([writing, disk, gets, pages, puts, memory, snapshot, compaction, start])
+}
+
+/// The duration of a snapshot that is not stored.
+pub(crate) fn snapshot_seconds(pool: &mut Pool) -> Result<f64, Failure> {
+    seconds(pool, "/etcdserverpb.Maintenance/Snapshot", &framed(&SnapshotRequest {}))
 }
 
 /// The duration of a call. Its responses are dropped.

@@ -7,7 +7,8 @@
 //! load of a Kubernetes control plane for a long time and checks the results. [`failover`]
 //! measures the pause and the errors that clients see when the leader is lost. [`targets`]
 //! compares two servers with the project's goals for speed. [`neighbours`] measures how much greedy
-//! clients delay a quiet one. [`journal`] compares etcdd on PostgreSQL with kine.
+//! clients delay a quiet one. [`journal`] compares etcdd on PostgreSQL with kine. [`training`]
+//! shows the compiler which code is used most.
 //!
 //! ```text
 //!   versus ──► integration::Cluster     new members for every stage of every round
@@ -71,6 +72,7 @@ mod report;
 mod request;
 pub mod snapshot;
 pub mod targets;
+pub mod training;
 mod upkeep;
 mod usage;
 mod users;

@@ -14,6 +14,7 @@ use load::kubernetes::{Scenario, UPDATES_PER_SECOND_MIN};
 use load::matrix::{Extent, Matrix};
 use load::neighbours::{Kind, Neighbours};
 use load::targets::{FloorRole, Programs, Row, Targets};
+use load::training::Training;
 use load::versus::{Side, compare};
 use load::{
     Amount, Generator, Load, Outcome, Plan, Pool, Recorder, Steady, Trial, Upkeep, Watching, fill,
@@ -155,6 +156,9 @@ usage: etcdd-load versus [OPTION]…
              --keys=N,…               the sizes; default: 1000000,10000000,50000000
              --reference-keys-max=N   etcd's largest size, for lack of memory; default: 10000000
              --output=FOLDER          folder for growth.svg
+       etcdd-load train [--bin=PATH] [--quick]
+           Sends the usual loads to new clusters of a server that records a profile for the
+           compiler, in about a minute. With --quick, it only checks that each load works.
        etcdd-load LOAD --endpoints=URL,… [--pids=N,…] [OPTION]…
            Sends one load to running servers, and measures the processes with these ids.
              LOAD                     fill put get serializable-get mix txn page range, with
@@ -182,6 +186,7 @@ fn main() -> ExitCode {
         Some((name, rest)) if name == "checks" => checks(rest),
         Some((name, rest)) if name == "proxy" => proxy(rest),
         Some((name, rest)) if name == "growth" => growth(rest),
+        Some((name, rest)) if name == "train" => train(rest),
         Some((name, rest)) => drive(name, rest),
         None => Err("a command is missing".to_owned()),
     };
@@ -401,6 +406,14 @@ fn proxy(arguments: &[String]) -> Result<ExitCode, String> {
     let (reference, tested) = (side("3.7")?, side(&candidate(options)?)?);
     let table = load::proxy::compare(&reference, &tested, watchers, rate, measured);
     print!("{}", table.map_err(|error| error.to_string())?);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn train(arguments: &[String]) -> Result<ExitCode, String> {
+    let options = Options::parse(arguments, &["--bin", "--quick"])?;
+    options.require_values(&["--bin"])?;
+    let training = if options.has("--quick") { Training::QUICK } else { Training::USUAL };
+    training.run(&side(&candidate(options)?)?).map_err(|broken| broken.to_string())?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -630,7 +630,14 @@ const LAYERS: &[Layer] = &[
     // Its floor serves connections in the same way as a member.
     layer(
         "benches/load",
-        &[HARNESS, "crates/etcd/proto", "crates/etcd/urls", "crates/server/listen", "integration"],
+        &[
+            HARNESS,
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/etcd/urls",
+            "crates/server/listen",
+            "integration",
+        ],
         &[],
     ),
     layer("xtask", &[HARNESS], &[]),

@@ -20,7 +20,7 @@ use crate::wire::Broken;
 pub(crate) const KEYS: usize = 100_000;
 
 /// The values of transactions, and of the store with many versions.
-pub(super) const LARGE_VALUE_BYTES: usize = 4_000;
+pub(crate) const LARGE_VALUE_BYTES: usize = 4_000;
 
 /// The clients of a full load, and the connections that they share, as in `versus`.
 pub(crate) const CLIENTS: usize = 1_000;

@@ -1,0 +1,158 @@
+//! `cargo xtask pgo`: builds the server with profile-guided optimization.
+//!
+//! ```text
+//!   build with counters ──► etcdd-load train ──► llvm-profdata merge ──► build with the profile
+//! ```
+//!
+//! A profile fits only the compiler, the features and the source that it was made with, so none is
+//! kept in the repository.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use crate::build::{self, finish, output, usage};
+use crate::dist::{Options, PROGRAMS, copy, failed, release_build};
+
+pub(crate) const DOES: &str = "build the programs, and optimize etcdd with a profile of the usual \
+    loads: [--features=PARTS]";
+
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    if arguments.iter().any(|argument| !argument.starts_with("--features=")) {
+        usage("pgo [--features=PARTS]");
+    }
+    let [(_, features), tools @ ..] = &Options::read(arguments)?.features_by_program()?[..] else {
+        unreachable!("the server is the first program");
+    };
+    let compiler = Compiler::find()?;
+    // This is checked first, because the builds take long.
+    let profdata = compiler.profdata()?;
+    let (target, folder) = (build::target()?, build::target()?.join("pgo"));
+    let [counting, counts, optimized, programs] =
+        ["counting", "counts", "optimized", "programs"].map(|name| folder.join(name));
+    // Cargo would keep libraries that were optimized with an earlier profile.
+    empty(&optimized)?;
+    empty(&counts)?;
+
+    let flags = [format!("-Cprofile-generate={}", counts.display()), "-Cdebuginfo=0".to_owned()];
+    let server = compiler.build_server(features, &flags, &counting)?;
+    finish(&mut release_build("etcdd-load", ""))?;
+    let mut train = Command::new(target.join("release/etcdd-load"));
+    finish(
+        train
+            .env_remove("LLVM_PROFILE_FILE")
+            .arg("train")
+            .arg(format!("--bin={}", server.display())),
+    )?;
+    let profile = folder.join("etcdd.profdata");
+    finish(Command::new(profdata).args(["merge", "--output"]).arg(&profile).arg(&counts))?;
+
+    let flags = [
+        format!("-Cprofile-use={}", profile.display()),
+        // Without it, the linker scatters the functions that run often among the others.
+        "-Clink-arg=-Wl,-z,keep-text-section-prefix".to_owned(),
+    ];
+    let server = compiler.build_server(features, &flags, &optimized)?;
+    empty(&programs)?;
+    copy(&server, &programs)?;
+    for ((package, features), (_, program)) in tools.iter().zip(&PROGRAMS[1..]) {
+        finish(&mut release_build(package, features))?;
+        copy(&target.join("release").join(program), &programs)?;
+    }
+    println!("{}", programs.display());
+    Ok(())
+}
+
+/// The Rust compiler that Cargo uses.
+#[derive(Debug, PartialEq, Eq)]
+struct Compiler {
+    /// The target of this machine.
+    host: String,
+    /// The major version of its LLVM.
+    llvm: String,
+}
+
+impl Compiler {
+    fn find() -> Result<Self, String> {
+        let text = output(rustc().args(["--version", "--verbose"]))?;
+        Self::parse(&text).ok_or_else(|| format!("rustc names no host or no LLVM: {text}"))
+    }
+
+    fn parse(version: &str) -> Option<Self> {
+        let host = version.lines().find_map(|line| line.strip_prefix("host: "))?;
+        Some(Self { host: host.to_owned(), llvm: llvm_major(version)?.to_owned() })
+    }
+
+    /// Finds an `llvm-profdata` of the compiler's LLVM. Other versions cannot read its counters.
+    fn profdata(&self) -> Result<PathBuf, String> {
+        let sysroot = output(rustc().arg("--print=sysroot"))?;
+        let Self { host, llvm } = self;
+        let candidates = [
+            format!("{}/lib/rustlib/{host}/bin/llvm-profdata", sysroot.trim()),
+            format!("llvm-profdata-{llvm}"),
+            "llvm-profdata".to_owned(),
+        ];
+        let fits = |program: &String| {
+            let version = output(Command::new(program).arg("--version"));
+            version.is_ok_and(|text| llvm_major(&text) == Some(llvm))
+        };
+        candidates.into_iter().find(fits).map(PathBuf::from).ok_or_else(|| {
+            format!(
+                "llvm-profdata {llvm} is missing; run `rustup component add llvm-tools`, or \
+                 install Debian's package llvm-{llvm}"
+            )
+        })
+    }
+
+    /// Builds the server into its own folder, with these flags after those of `RUSTFLAGS`. Returns
+    /// the program.
+    fn build_server(
+        &self,
+        features: &str,
+        flags: &[String],
+        folder: &Path,
+    ) -> Result<PathBuf, String> {
+        let usual = env::var("RUSTFLAGS").unwrap_or_default();
+        let flags: Vec<&str> =
+            usual.split_whitespace().chain(flags.iter().map(String::as_str)).collect();
+        let mut build = release_build(PROGRAMS[0].0, features);
+        // With `--target`, the flags do not apply to build scripts and macros.
+        build.args(["--target", &self.host, "--target-dir"]).arg(folder);
+        // Unlike `RUSTFLAGS`, this variable allows spaces in paths.
+        finish(build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
+        Ok(folder.join(&self.host).join("release").join(PROGRAMS[0].1))
+    }
+}
+
+fn rustc() -> Command {
+    Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
+}
+
+/// The major version in the output of `rustc --version --verbose` or of a tool of LLVM.
+fn llvm_major(text: &str) -> Option<&str> {
+    let (_, rest) = text.split_once("LLVM version")?;
+    Some(rest.trim_start_matches([':', ' ']).split_once('.')?.0)
+}
+
+/// Creates a folder, or removes its content.
+fn empty(folder: &Path) -> Result<(), String> {
+    if folder.exists() {
+        fs::remove_dir_all(folder).map_err(|error| failed("removing", folder, &error))?;
+    }
+    fs::create_dir_all(folder).map_err(|error| failed("making", folder, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_of_llvm_is_found_in_the_output_of_the_compiler_and_of_its_tools() {
+        let rustc = "rustc 1.95.0\nhost: x86_64-unknown-linux-gnu\nLLVM version: 22.1.2\n";
+        let (host, llvm) = ("x86_64-unknown-linux-gnu".to_owned(), "22".to_owned());
+        assert_eq!(Compiler::parse(rustc), Some(Compiler { host, llvm }));
+        assert_eq!(Compiler::parse("rustc 1.95.0\n"), None);
+        assert_eq!(llvm_major("Debian LLVM version 22.1.8\n  Optimized build.\n"), Some("22"));
+        assert_eq!(llvm_major("LLVM:\n  LLVM version 23.0.1-rust-1.97.0-stable\n"), Some("23"));
+    }
+}
