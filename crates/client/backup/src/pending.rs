@@ -131,14 +131,20 @@ const STEADY_BYTES: u64 = 64 << 10;
 /// disk by then, and would only displace the files of a member.
 const CACHED_BYTES: u64 = 2 << 20;
 
+/// A download waits for the disk after so many bytes. If the disk is slower than the member, its
+/// queue would otherwise grow, and each sync of the member's log would wait for all of it.
+const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
+
 /// Writes, and lets the kernel pass the data to the disk in small pieces. It would otherwise write
 /// gigabytes at once, and delay the syncs of a member on the same disk.
 fn write_steadily(mut file: &File, bytes: &[u8]) -> io::Result<usize> {
     let written = file.write(bytes)?;
     let end = file.stream_position()?;
-    let to = end - end % STEADY_BYTES;
+    if passed_multiple(end, written, UNSYNCED_BYTES_MAX).is_some() {
+        file.sync_data()?;
+    }
     #[cfg(target_os = "linux")]
-    if to > end - written as u64 {
+    if let Some(to) = passed_multiple(end, written, STEADY_BYTES) {
         let from = to.saturating_sub(CACHED_BYTES);
         let length = std::num::NonZero::new(to - from);
         // A file system may refuse this advice. The sync at the end reports failed writes.
@@ -147,8 +153,25 @@ fn write_steadily(mut file: &File, bytes: &[u8]) -> io::Result<usize> {
     Ok(written)
 }
 
+/// The highest multiple of `step` that a write has reached, if it has reached a new one.
+fn passed_multiple(end: u64, written: usize, step: u64) -> Option<u64> {
+    Some(end - end % step).filter(|multiple| *multiple > end - written as u64)
+}
+
 /// Makes the creation or the removal of `path` durable, as far as the file system can.
 pub(crate) fn sync_parent(path: &Path) -> Result<(), Error> {
     let parent = Path::new(".").join(path.parent().unwrap_or(path));
     home::sync_names(&parent).map_err(Error::file("fsync", &parent))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::passed_multiple;
+
+    #[test]
+    fn each_multiple_is_passed_by_one_write() {
+        let writes = [(9, 9), (10, 1), (10, 0), (19, 9), (35, 16)];
+        let passed = writes.map(|(end, written)| passed_multiple(end, written, 10));
+        assert_eq!(passed, [None, Some(10), None, None, Some(30)]);
+    }
 }
