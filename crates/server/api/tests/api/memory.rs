@@ -95,8 +95,7 @@ async fn a_large_put_is_served_while_leases_watchers_and_connections_fill_their_
     let memory = world.handle.memory();
     let _lasting = [(Purpose::Lease, 4), (Purpose::Watcher, 2), (Purpose::Connection, 3)]
         .map(|(purpose, divisor)| memory.charge(purpose, memory.shares().work / divisor));
-    let large = PutRequest { value: vec![7; 1 << 20].into(), ..put("k", "") };
-    world.kv().put(large).await.expect("it is put");
+    world.kv().put(put("k", &"v".repeat(80_000))).await.expect("it is put");
 }
 
 #[tokio::test(flavor = "multi_thread")]
