@@ -21,13 +21,13 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     if arguments.iter().any(|argument| !argument.starts_with("--features=")) {
         usage("pgo [--features=PARTS]");
     }
-    let [(_, features), tools @ ..] = &Options::read(arguments)?.features_by_program()?[..] else {
-        unreachable!("the server is the first program");
-    };
+    let features = Options::read(arguments)?.features_by_program()?;
+    let (_, server_features) = &features[0];
     let compiler = Compiler::find()?;
     // This is checked first, because the builds take long.
     let profdata = compiler.profdata()?;
-    let (target, folder) = (build::target()?, build::target()?.join("pgo"));
+    let target = build::target()?;
+    let folder = target.join("pgo");
     let [counting, counts, optimized, programs] =
         ["counting", "counts", "optimized", "programs"].map(|name| folder.join(name));
     // Cargo would keep libraries that were optimized with an earlier profile.
@@ -35,7 +35,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     empty(&counts)?;
 
     let flags = [format!("-Cprofile-generate={}", counts.display()), "-Cdebuginfo=0".to_owned()];
-    let server = compiler.build_server(features, &flags, &counting)?;
+    let server = compiler.build_server(server_features, &flags, &counting)?;
     finish(&mut release_build("etcdd-load", ""))?;
     let mut train = Command::new(target.join("release/etcdd-load"));
     finish(
@@ -52,10 +52,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         // Without it, the linker scatters the functions that run often among the others.
         "-Clink-arg=-Wl,-z,keep-text-section-prefix".to_owned(),
     ];
-    let server = compiler.build_server(features, &flags, &optimized)?;
+    let server = compiler.build_server(server_features, &flags, &optimized)?;
     empty(&programs)?;
     copy(&server, &programs)?;
-    for ((package, features), (_, program)) in tools.iter().zip(&PROGRAMS[1..]) {
+    for ((package, features), (_, program)) in features.iter().zip(PROGRAMS).skip(1) {
         finish(&mut release_build(package, features))?;
         copy(&target.join("release").join(program), &programs)?;
     }
