@@ -131,8 +131,8 @@ const STEADY_BYTES: u64 = 64 << 10;
 /// disk by then, and would only displace the files of a member.
 const CACHED_BYTES: u64 = 2 << 20;
 
-/// A download waits for the disk after so many bytes. If the disk is slower than the member, its
-/// queue would otherwise grow, and each sync of the member's log would wait for all of it.
+/// A download waits for the disk after so many bytes. Otherwise writes pile up before a slow disk,
+/// and each sync of a member's log on that disk waits for all of them.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
 /// Writes, and lets the kernel pass the data to the disk in small pieces. It would otherwise write

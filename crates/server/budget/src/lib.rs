@@ -8,7 +8,7 @@
 //!
 //! - Small grants have a reserve that large grants and charges cannot use. They do not wait behind
 //!   large ones.
-//! - Connections, watchers and leases cannot keep large grants out for good.
+//! - Connections, watchers and leases always leave some room for large grants.
 //! - Every wait ends, so a task may wait for one grant while it has another.
 //! - A client that stops reading or sending cannot keep memory that others need. [`Reclaimer`] has
 //!   its connection closed.

@@ -418,9 +418,8 @@ impl Ledger {
         LASTING.into_iter().map(|purpose| self.purposes[purpose as usize].load(Relaxed)).sum()
     }
 
-    /// The lasting bytes that would leave less than one reserve for large grants. They do not count
-    /// against other grants, because a large request would otherwise never be served. A common
-    /// limit would let a flood of watchers lock out new connections.
+    /// The lasting bytes beyond five eighths of the memory for work. Two eighths are reserves, and
+    /// the last one must stay for large grants. So these bytes do not count against other grants.
     fn lasting_excess(&self) -> usize {
         self.lasting_bytes().saturating_sub(self.shares.work - 3 * self.reserve())
     }
