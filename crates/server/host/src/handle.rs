@@ -229,7 +229,7 @@ impl Handle {
     ///
     /// When a leader and a quorum do not confirm this in time.
     pub async fn linearize(&self) -> Result<(), Error> {
-        self.0.requests.linearize(self.config().request_timeout).await
+        self.0.requests.linearize_in_group().await
     }
 
     /// Runs a read that may take long, on a thread for blocking calls. For short reads, see

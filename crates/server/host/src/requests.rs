@@ -8,6 +8,7 @@ mod leases;
 mod members;
 mod open;
 pub(crate) mod own_proposals;
+mod read_groups;
 mod registration;
 pub(crate) mod v2_expiry;
 mod watches;
@@ -34,6 +35,7 @@ pub(crate) use self::handover::Handover;
 pub use self::leases::LeaseKeys;
 pub(crate) use self::leases::Leases;
 pub(crate) use self::members::MemberChanges;
+pub(crate) use self::read_groups::ReadGroups;
 pub(crate) use self::registration::Registration;
 pub use self::watches::WatchStream;
 use crate::config::Config;
@@ -74,6 +76,7 @@ pub(crate) struct Requests {
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) free_space: Arc<FreeSpace>,
     pub(crate) effects: Arc<Effects>,
+    pub(crate) read_groups: ReadGroups,
 }
 
 impl Requests {
@@ -213,6 +216,15 @@ impl Requests {
                 Err(Error::TimedOut(TimeoutCause::Unknown))
             }
         }
+    }
+
+    /// Like [`linearize`](Self::linearize), with one request for the reads that arrive together.
+    pub(crate) async fn linearize_in_group(self: &Arc<Self>) -> Result<(), Error> {
+        let request = || {
+            let requests = Arc::clone(self);
+            async move { requests.linearize(requests.config.request_timeout).await }
+        };
+        self.read_groups.share(request).await
     }
 
     /// The status of the node.

@@ -24,8 +24,8 @@ use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
 use crate::requests::{
-    Answers, Handover, Leases, MemberChanges, Registration, Requests, doubts, full_journal,
-    own_proposals, v2_expiry,
+    Answers, Handover, Leases, MemberChanges, ReadGroups, Registration, Requests, doubts,
+    full_journal, own_proposals, v2_expiry,
 };
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
@@ -215,7 +215,7 @@ impl Foundation {
         let requests = Arc::new(wire!(Requests {
             self: [config, free_space, ids, latest, metrics, queues],
             effects: [peers, shutdown];
-            effects: Arc::clone(effects)
+            effects: Arc::clone(effects), read_groups: ReadGroups::default()
         }));
         let handover = Arc::new(wire!(Handover {
             requests: [config, latest, peers];
