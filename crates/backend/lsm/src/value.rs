@@ -16,7 +16,8 @@ pub(crate) fn copied(value: &[u8]) -> UserValue {
     UserValue::from_reader(&mut ShortReads(value), value.len()).expect("a slice can be read")
 }
 
-struct ShortReads<'a>(&'a [u8]);
+/// Reads a slice in pieces that are copied quickly.
+pub(crate) struct ShortReads<'a>(pub(crate) &'a [u8]);
 
 impl Read for ShortReads<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
