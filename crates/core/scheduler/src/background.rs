@@ -33,8 +33,8 @@ const REST_EIGHTHS: [u32; 6] = [0, 4, 8, 16, 32, 64];
 /// The last step of backing off.
 const STEP_MAX: usize = REST_EIGHTHS.len() - 1;
 
-/// Awaited work rests this many times less, so it keeps a third of the time.
-const AWAITED_TIMES: u32 = 4;
+/// Awaited work rests this many times less, so it keeps half of the time.
+const AWAITED_TIMES: u32 = 8;
 
 /// The shortest rest. Any rest lets the processor handle interrupts.
 const REST_MIN: Duration = Duration::from_micros(50);

@@ -61,7 +61,7 @@ fn the_slowdown_decides_which_delays_are_tolerated() {
 fn work_backs_off_to_a_floor_and_recovers() {
     let mut member = Member::calm(3);
     assert_eq!(member.rest_after(100, CALM * 10), WORKED * 8);
-    assert_eq!(member.rest(Priority::Awaited), WORKED * 2);
+    assert_eq!(member.rest(Priority::Awaited), WORKED);
     assert_eq!(member.rest(Priority::Urgent), REST_MIN);
     assert_eq!(member.scheduler.turn(member.now, Priority::Background, IDLE_AFTER).rest, REST_MAX);
     assert_eq!(member.rest_after(400, CALM), REST_MIN);
@@ -80,7 +80,7 @@ fn the_jobs_of_a_priority_share_its_time() {
     let mut member = Member::calm(3);
     member.rest_after(100, CALM * 10);
     let rests = [(); 4].map(|()| member.scheduler.turn(member.now, Priority::Awaited, WORKED).rest);
-    assert_eq!(rests, [2, 5, 8, 11].map(|times| WORKED * times));
+    assert_eq!(rests, [1, 3, 5, 7].map(|times| WORKED * times));
 }
 
 #[test]
