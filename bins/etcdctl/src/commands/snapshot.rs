@@ -57,7 +57,8 @@ async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<Stri
     log(&[("logger", "client"), ("msg", "opened snapshot stream; downloading")]);
     log(&[("msg", "fetching snapshot"), ("endpoint", endpoint)]);
     let mut progress = Progress::new();
-    let download = snapshot.download(&file, move |download| progress.show(download)).await?;
+    let download =
+        snapshot.download(file.buffered(), move |download| progress.show(download)).await?;
     log(&[("logger", "client"), ("msg", "completed snapshot read; closing")]);
     log(&[
         ("msg", "fetched snapshot"),

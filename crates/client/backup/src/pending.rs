@@ -1,9 +1,11 @@
 //! Files that get their final name only when they are complete.
 
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, Seek, Write};
+use std::io::{self, BufWriter, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use tempfile::{NamedTempFile, TempPath};
 
@@ -18,6 +20,8 @@ pub struct PendingFile {
     /// This field is dropped first, so that the name is removed while the file is still locked.
     path: TempPath,
     file: File,
+    /// The length at which a download is synced next.
+    sync_at: AtomicU64,
 }
 
 impl PendingFile {
@@ -41,6 +45,11 @@ impl PendingFile {
         &self.path
     }
 
+    /// A writer for a download. The caller must flush it.
+    pub fn buffered(&self) -> impl Write + Send {
+        BufWriter::with_capacity(BUFFER_BYTES, self)
+    }
+
     /// Syncs the file and renames it to `target`, even if `target` exists.
     pub fn replace(self, target: &Path) -> Result<(), Error> {
         self.rename(target, |path| Ok(path.persist(target)?))
@@ -56,7 +65,7 @@ impl PendingFile {
         let directory = std::env::temp_dir();
         let file = NamedTempFile::with_prefix_in("etcdctl-backup-", &directory);
         let (file, path) = file.map_err(Error::file("create a file in", &directory))?.into_parts();
-        Ok(Self { path, file })
+        Ok(Self { path, file, sync_at: UNSYNCED_BYTES.into() })
     }
 
     pub(crate) fn file(&self) -> &File {
@@ -68,6 +77,7 @@ impl PendingFile {
     }
 
     pub(crate) fn clear(&self) -> Result<(), Error> {
+        self.sync_at.store(UNSYNCED_BYTES, Relaxed);
         let cleared = self.file.set_len(0).and_then(|()| self.file().rewind());
         cleared.map_err(Error::file("truncate", &self.path))
     }
@@ -95,7 +105,7 @@ impl PendingFile {
             file.set_len(0)?;
             file.set_permissions(Permissions::from_mode(MODE))?;
         }
-        Ok(Self { path, file })
+        Ok(Self { path, file, sync_at: UNSYNCED_BYTES.into() })
     }
 
     fn rename(
@@ -112,7 +122,7 @@ impl PendingFile {
 /// Errors name the file, in the words of Go's library.
 impl Write for &PendingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        write_steadily(self.file(), bytes).map_err(|cause| {
+        write_steadily(self.file(), &self.sync_at, bytes).map_err(|cause| {
             let words = go::system_words(&cause);
             io::Error::new(cause.kind(), format!("write {:?}: {words}", self.path()))
         })
@@ -123,8 +133,12 @@ impl Write for &PendingFile {
     }
 }
 
-/// Bytes after which a download is passed to the disk. A disk writes them in about the time of a
-/// sync.
+/// The bytes of a download in one write. Each write becomes a request to the disk, and a sync of a
+/// member's log waits longer behind many small requests than behind a few large ones.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Shorter writes are passed to the disk when they add up to so many bytes. A disk writes them in
+/// about the time of a sync.
 const STEADY_BYTES: u64 = 64 << 10;
 
 /// The last bytes of a download that may stay in the kernel's cache. All earlier ones are on the
@@ -133,15 +147,23 @@ const CACHED_BYTES: u64 = 2 << 20;
 
 /// A download waits for the disk after so many bytes. Otherwise writes pile up before a slow disk,
 /// and each sync of a member's log on that disk waits for all of them.
-const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
+const UNSYNCED_BYTES: u64 = 1 << 20;
+
+/// Slower syncs, as on network file systems, become rarer. They then allow about 250 MiB a second.
+const SYNC_TIME: Duration = Duration::from_millis(4);
+
+/// Syncs become at most so many times rarer, so that a slow disk still has a short queue.
+const RARER_TIMES_MAX: u64 = 8;
 
 /// Writes, and lets the kernel pass the data to the disk in small pieces. It would otherwise write
 /// gigabytes at once, and delay the syncs of a member on the same disk.
-fn write_steadily(mut file: &File, bytes: &[u8]) -> io::Result<usize> {
+fn write_steadily(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Result<usize> {
     let written = file.write(bytes)?;
     let end = file.stream_position()?;
-    if passed_multiple(end, written, UNSYNCED_BYTES_MAX).is_some() {
+    if end >= sync_at.load(Relaxed) {
+        let began = Instant::now();
         file.sync_data()?;
+        sync_at.store(end + bytes_until_sync(began.elapsed()), Relaxed);
     }
     #[cfg(target_os = "linux")]
     if let Some(to) = passed_multiple(end, written, STEADY_BYTES) {
@@ -153,7 +175,14 @@ fn write_steadily(mut file: &File, bytes: &[u8]) -> io::Result<usize> {
     Ok(written)
 }
 
+/// The bytes between a sync that took this long and the next one.
+fn bytes_until_sync(took: Duration) -> u64 {
+    let times = u64::try_from(took.as_micros() / SYNC_TIME.as_micros()).unwrap_or(u64::MAX);
+    UNSYNCED_BYTES * times.clamp(1, RARER_TIMES_MAX)
+}
+
 /// The highest multiple of `step` that a write has reached, if it has reached a new one.
+#[cfg(any(target_os = "linux", test))]
 fn passed_multiple(end: u64, written: usize, step: u64) -> Option<u64> {
     Some(end - end % step).filter(|multiple| *multiple > end - written as u64)
 }
@@ -166,7 +195,13 @@ pub(crate) fn sync_parent(path: &Path) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
-    use super::passed_multiple;
+    use super::*;
+
+    #[test]
+    fn slow_syncs_become_rarer_up_to_a_limit() {
+        let bytes = [0, 4, 12, 60_000].map(Duration::from_millis).map(bytes_until_sync);
+        assert_eq!(bytes, [1 << 20, 1 << 20, 3 << 20, 8 << 20]);
+    }
 
     #[test]
     fn each_multiple_is_passed_by_one_write() {

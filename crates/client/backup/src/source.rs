@@ -134,7 +134,10 @@ impl Source {
         progress: impl FnMut(&Download),
     ) -> Result<Contents, Error> {
         let snapshot = self.client.snapshot().await?;
-        snapshot.download(file, progress).await.map_err(|error| Error(error.to_string()))?;
+        snapshot
+            .download(file.buffered(), progress)
+            .await
+            .map_err(|error| Error(error.to_string()))?;
         let time = Timestamp::now();
         let input = Input::open(file.path(), "the member's snapshot".to_owned())?;
         let compacted = input.compact_revision()?;

@@ -38,6 +38,10 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// unread answers of 12 bytes. These are the shortest that etcd sends.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
+/// The largest HTTP/2 frame of a response, in bytes. A message of a snapshot fits into one, so a
+/// member can write it to the socket without a copy.
+const FRAME_BYTES_MAX: u32 = 64 << 10;
+
 /// The longest headers of a response, in bytes. Go's gRPC clients accept the same. The text of an
 /// error is a header.
 const HEADER_BYTES_MAX: u32 = 16 << 20;
@@ -256,6 +260,7 @@ fn link(
         .keep_alive_timeout(options.keep_alive_timeout)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         // A server may answer requests that the client has cancelled. `h2` counts such answers as
         // errors over the whole life of a connection, and closes it after 1,024 of them.
