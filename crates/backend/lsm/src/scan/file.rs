@@ -19,6 +19,9 @@ const AHEAD_MIN: usize = 2;
 /// The most bytes that a long scan reads at once. A system call costs as much as copying a block,
 /// and this many bytes stay in the processor's cache.
 const BUFFER_BYTES_MAX: u64 = 64 << 10;
+/// The fewest blocks that are read at once. The buffer costs a copy of each, and a block that its
+/// end cuts is read again.
+const BUFFER_BLOCKS_MIN: u64 = 4;
 
 /// An iterator over the data blocks of a file.
 pub(super) struct Blocks<'a> {
@@ -146,7 +149,7 @@ impl ReadBuffer {
         let length = |bytes: u64| usize::try_from(bytes).expect("the buffer is short");
         if start < self.offset || end > self.offset + self.bytes.len() as u64 {
             let wanted = self.wanted_end.saturating_sub(start).min(BUFFER_BYTES_MAX);
-            if wanted < 4 * (end - start) {
+            if wanted < BUFFER_BLOCKS_MIN * (end - start) {
                 return Ok(None);
             }
             self.bytes.resize(length(wanted), 0);
