@@ -149,7 +149,8 @@ const CACHED_BYTES: u64 = 2 << 20;
 /// and each sync of a member's log on that disk waits for all of them.
 const UNSYNCED_BYTES: u64 = 1 << 20;
 
-/// Slower syncs, as on network file systems, become rarer. They then allow about 250 MiB a second.
+/// If a sync takes N times this long, the next one follows after N times [`UNSYNCED_BYTES`].
+/// Otherwise a download to a network file system would spend most of its time in syncs.
 const SYNC_TIME: Duration = Duration::from_millis(4);
 
 /// Syncs become at most so many times rarer, so that a slow disk still has a short queue.

@@ -41,7 +41,8 @@ pub trait Environment {
     fn inline(&self) -> Inline;
 
     /// The number of requests in flight from this member's own clients. Requests that peers forward
-    /// do not count, because a leader without clients handles them one by one.
+    /// do not count, because a leader without clients handles them one by one. Reads that share a
+    /// ticket count once.
     fn requests_in_flight(&self) -> usize;
 
     /// Whether a client of this member waits for new entries: for an answer, or as a watcher.
