@@ -63,6 +63,7 @@ impl fmt::Debug for Caller {
 
 /// The first value of a header, whose name is given in lower case. A call has few headers, so
 /// comparing their names costs less than parsing and hashing this one.
+#[inline]
 pub fn metadata<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
     headers.get(headers.keys().find(|known| known.as_str() == name)?)
 }

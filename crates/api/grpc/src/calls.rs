@@ -38,6 +38,9 @@ use crate::words;
 #[derive(Clone)]
 pub struct Grpc(Arc<Routes>);
 
+/// A request whose body has not been read.
+pub(crate) type Incoming = Box<Request<axum::body::Body>>;
+
 /// The future answer of a call.
 type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Status>> + Send>>;
 
@@ -66,6 +69,20 @@ impl Grpc {
     pub fn show(&self, page: &mut Page) {
         self.0.monitor.show(page);
     }
+
+    /// This function has no type parameter, so the code of all calls is compiled in this crate, and
+    /// not again in each crate that passes requests to it.
+    #[inline(never)]
+    fn begin(
+        &self,
+        method: Method,
+        connection: &Arc<Connection>,
+        request: Incoming,
+    ) -> port::Answering<Body> {
+        let routes = Arc::clone(&self.0);
+        let mut caller = Caller::new(connection, request.headers());
+        Box::pin(async move { Ok(routes.answer(method, &mut caller, request).await) })
+    }
 }
 
 impl Calls for Grpc {
@@ -81,39 +98,32 @@ impl Calls for Grpc {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<axum::BoxError>,
     {
-        let routes = Arc::clone(&self.0);
-        let mut caller = Caller::new(connection, request.headers());
         // Each nested future would otherwise have room for the request until the call ends.
-        let request = Box::new(request);
-        Box::pin(async move { Ok(routes.answer(method, &mut caller, request).await) })
+        self.begin(method, connection, Box::new(request.map(axum::body::Body::new)))
     }
 }
 
-/// Encodes an answer, on a thread for blocking calls if it is long.
+/// Encodes an answer of this length, on a thread for blocking calls if it is long.
 pub(crate) async fn encoded(
-    answer: impl Message + 'static,
+    bytes: usize,
+    encode: impl FnOnce() -> Result<Response<Body>, Status> + Send + 'static,
     connection: &Arc<Connection>,
 ) -> Result<Response<Body>, Status> {
-    let bytes = answer.encoded_len();
     // The answer counts while it waits for a thread. Otherwise reads that are faster than the
     // encoding would find room for any number of answers.
     let _unsent = Unsent::new(connection, PayloadKind::Answer, bytes);
-    on_suitable_thread(bytes, move || unary::response(&answer)).await
+    on_suitable_thread(bytes, encode).await
 }
 
 impl Routes {
     /// Answers a call, and logs a warning if that takes long. For a stream, only the time until it
     /// begins counts.
-    async fn answer<B>(
+    async fn answer(
         &self,
         method: Method,
         caller: &mut Caller,
-        request: Box<Request<B>>,
-    ) -> Response<Body>
-    where
-        B: HttpBody<Data = Bytes> + Send + 'static,
-        B::Error: Into<axum::BoxError>,
-    {
+        request: Incoming,
+    ) -> Response<Body> {
         let Self { options: Options { tracers, hooks, slow_request, .. }, monitor, .. } = self;
         caller.traces = Traces::begin(tracers, method, request.headers(), &caller.connection);
         let mut call = monitor.begin(method, request.headers(), caller.traces.clone());
@@ -160,84 +170,80 @@ impl Routes {
         }
     }
 
-    /// Reads the message of a request, and waits until the connection has room for an answer. Also
-    /// returns the memory of the message, which the call keeps until it is answered.
-    pub(crate) async fn message<'a, M, B>(
+    /// Reads the message of a request. Also returns its memory, which the call keeps until it is
+    /// answered.
+    pub(crate) async fn read<'a>(
         &self,
-        method: Method,
         caller: &'a Caller,
-        request: Box<Request<B>>,
-    ) -> Result<(M, Option<RequestGrant<'a>>), Status>
-    where
-        M: Message + Default,
-        B: HttpBody<Data = Bytes>,
-    {
+        request: Incoming,
+    ) -> Result<(Bytes, Option<RequestGrant<'a>>), Status> {
         unary::check_encoding(request.headers())?;
         let bytes_max = self.options.message_bytes_max;
-        let (message, bytes, grant) =
-            unary::request(request.into_body(), bytes_max, &caller.connection.budget).await?;
-        self.monitor.received(method, bytes);
-        self.options.hooks.received(&caller.connection, bytes);
-        caller.connection.budget.to_send(PayloadKind::Answer).await;
-        Ok((message, grant))
+        unary::request(request.into_body(), bytes_max, &caller.connection.budget).await
     }
 
-    /// Answers one message with a stream.
-    pub(crate) fn stream<M, A, B, F>(
+    /// Decodes the message of a request, and counts it.
+    pub(crate) fn decode<M: Message + Default>(
         &self,
         method: Method,
         caller: &Caller,
-        request: Request<B>,
+        message: Bytes,
+    ) -> Result<M, Status> {
+        let bytes = message.len();
+        let message = unary::decode(message)?;
+        self.monitor.received(method, bytes);
+        self.options.hooks.received(&caller.connection, bytes);
+        Ok(message)
+    }
+
+    /// Answers one message with a stream.
+    pub(crate) fn stream<M, A, F>(
+        &self,
+        method: Method,
+        caller: &Caller,
+        request: Incoming,
         answer: impl FnOnce(M) -> F + Send + 'static,
     ) -> Answering
     where
         M: Message + Default + 'static,
         A: Message + 'static,
-        B: HttpBody<Data = Bytes> + Send + 'static,
-        B::Error: Into<axum::BoxError>,
         F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
     {
         let mut grpc = self.grpc(method, caller);
-        let (answer, request) = (Handler(Some(answer)), boxed(request));
+        let (answer, request) = (Handler(Some(answer)), *request);
         Box::pin(async move { begun(grpc.server_streaming(answer, request).await) })
     }
 
     /// Answers a stream of messages with a stream.
-    pub(crate) fn talk<M, A, B, F>(
+    pub(crate) fn talk<M, A, F>(
         &self,
         method: Method,
         caller: &Caller,
-        request: Request<B>,
+        request: Incoming,
         answer: impl FnOnce(Messages<M>) -> F + Send + 'static,
     ) -> Answering
     where
         M: Message + Default + 'static,
         A: Message + 'static,
-        B: HttpBody<Data = Bytes> + Send + 'static,
-        B::Error: Into<axum::BoxError>,
         F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
     {
         let mut grpc = self.grpc(method, caller);
-        let request = boxed(request).map(|body| RequestBody::new(body, &caller.connection));
+        let request = request.map(|body| RequestBody::new(body, &caller.connection));
         let answer = Handler(Some(move |requests: Streaming<M>| answer(in_etcds_words(requests))));
         Box::pin(async move { begun(grpc.streaming(answer, request).await) })
     }
 
     /// The requests of a stream of watchers.
-    pub(crate) fn watch_requests<B>(
+    pub(crate) fn watch_requests(
         &self,
         method: Method,
         caller: &Caller,
-        request: Request<B>,
-    ) -> Result<Messages<WatchRequest>, Status>
-    where
-        B: HttpBody<Data = Bytes> + Send + 'static,
-        B::Error: Into<axum::BoxError>,
-    {
+        request: Incoming,
+    ) -> Result<Messages<WatchRequest>, Status> {
         unary::check_encoding(request.headers())?;
         let codec = ProstCodec::<spliced::WatchResponse, WatchRequest>::default();
         let decoder = Counted::new(codec, self.counts(method, caller)).decoder();
-        let body = RequestBody::new(boxed(request).into_body(), &caller.connection);
+        let body = RequestBody::new(request.into_body(), &caller.connection);
         let bytes_max = Some(self.options.message_bytes_max);
         Ok(in_etcds_words(Streaming::new_request(decoder, body, None, bytes_max)))
     }
@@ -282,14 +288,6 @@ impl Routes {
 /// The same requests, with etcd's texts for those that the gRPC library cannot read.
 fn in_etcds_words<M: Message + 'static>(requests: Streaming<M>) -> Messages<M> {
     requests.map_err(words::of_etcd).boxed()
-}
-
-fn boxed<B>(request: Request<B>) -> Request<axum::body::Body>
-where
-    B: HttpBody<Data = Bytes> + Send + 'static,
-    B::Error: Into<axum::BoxError>,
-{
-    request.map(axum::body::Body::new)
 }
 
 /// The response of a stream that the gRPC library has begun. If the library has refused the
@@ -382,7 +380,11 @@ mod tests {
             let has_room =
                 || connection.budget.to_send(PayloadKind::Answer).now_or_never().is_some();
             let answer = KeyValue { value: vec![0; 32 << 20].into(), ..KeyValue::default() };
-            let mut encoding = Box::pin(encoded(answer, &connection));
+            let mut encoding = Box::pin(encoded(
+                answer.encoded_len(),
+                move || unary::response(&answer),
+                &connection,
+            ));
             assert!((&mut encoding).now_or_never().is_none() && !has_room());
             drop(release);
             assert!(encoding.await.is_ok() && has_room());

@@ -2,39 +2,72 @@
 
 use std::sync::Arc;
 
-use axum::body::HttpBody;
-use axum::http::{Request, Response};
+use axum::http::Response;
 use bytes::Bytes;
+use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
+use prost::Message;
 use proto::Method;
-use services::Caller;
+use services::{Caller, PayloadKind};
 use tonic::Status;
 
-use crate::calls::{Routes, encoded};
+use crate::calls::{Incoming, Routes, encoded};
 use crate::table::with_methods;
 use crate::unary::{self, Body};
 
+/// The length of an answer of any type, and the function that encodes it.
+type Unencoded = (usize, Box<dyn FnOnce() -> Result<Response<Body>, Status> + Send>);
+
+/// A call of the contract that has not been polled.
+type Called<'a> = BoxFuture<'a, Result<Unencoded, Status>>;
+
+/// Decodes a request, and makes its call.
+type Call = for<'a> fn(&'a Routes, Method, &'a Caller, Bytes) -> Result<Called<'a>, Status>;
+
+/// Reads and decodes one message, waits until the connection has room for an answer, and calls the
+/// contract. The memory of the message is kept until `$frame` has ended.
+macro_rules! unary {
+    (
+        $routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident,
+        $answer:ident => $frame:expr
+    ) => {{
+        let (message, _grant) = $routes.read($caller, $request).await?;
+        let request = $routes.decode($method, $caller, message)?;
+        $caller.connection.budget.to_send(PayloadKind::Answer).await;
+        let $answer = $routes.services.$service.$call($caller, request).await?;
+        $frame
+    }};
+}
+
 /// One message in each direction, for methods that are called often.
 macro_rules! often {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
-        let (request, _grant) = $routes.message($method, $caller, $request).await?;
-        let answer = $routes.services.$service.$call($caller, request).await?;
-        encoded(answer, &$caller.connection).await
-    }};
+    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {
+        unary!($routes, $method, $caller, $request, $service, $call, answer => {
+            let bytes = answer.encoded_len();
+            encoded(bytes, move || unary::response(&answer), &$caller.connection).await
+        })
+    };
 }
 
 /// The same for a range, whose records are not copied.
 macro_rules! range {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
-        let (request, _grant) = $routes.message($method, $caller, $request).await?;
-        unary::spliced_range($routes.services.$service.$call($caller, request).await?)
-    }};
+    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {
+        unary!($routes, $method, $caller, $request, $service, $call, answer => {
+            unary::spliced_range(answer)
+        })
+    };
 }
 
-/// One message in each direction, for methods that are called seldom. The future is boxed, so that
-/// it does not enlarge the future of frequent calls.
+/// One message in each direction, for methods that are called seldom. They share the code that
+/// waits, at the price of some boxes.
 macro_rules! seldom {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {
-        Box::pin(async { often!($routes, $method, $caller, $request, $service, $call) }).await
+        $routes
+            .seldom($method, $caller, $request, |routes, method, caller, message| {
+                let request = routes.decode(method, caller, message)?;
+                Ok(Box::pin(routes.services.$service.$call(caller, request).map_ok(unencoded)))
+            })
+            .await
     };
 }
 
@@ -43,7 +76,7 @@ macro_rules! stream {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
         let (service, caller) = (Arc::clone(&$routes.services.$service), $caller.clone());
         let answer = move |request| async move { service.$call(&caller, request).await };
-        $routes.stream($method, $caller, *$request, answer).await
+        $routes.stream($method, $caller, $request, answer).await
     }};
 }
 
@@ -52,14 +85,14 @@ macro_rules! talk {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
         let (service, caller) = (Arc::clone(&$routes.services.$service), $caller.clone());
         let answer = move |requests| async move { service.$call(&caller, requests).await };
-        $routes.talk($method, $caller, *$request, answer).await
+        $routes.talk($method, $caller, $request, answer).await
     }};
 }
 
 /// The same for a stream of watchers, whose long responses are sent in pieces.
 macro_rules! framed {
     ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
-        let requests = $routes.watch_requests($method, $caller, *$request)?;
+        let requests = $routes.watch_requests($method, $caller, $request)?;
         let pieces = $routes.services.$service.$call($caller, requests).await?;
         Ok($routes.watch_response($method, $caller, pieces))
     }};
@@ -69,16 +102,12 @@ macro_rules! define_serve {
     ($($method:ident $how:ident $service:ident $call:ident;)*) => {
         impl Routes {
             /// Answers a call, in the way that the table names.
-            pub(crate) async fn serve<B>(
+            pub(crate) async fn serve(
                 &self,
                 method: Method,
                 caller: &Caller,
-                request: Box<Request<B>>,
-            ) -> Result<Response<Body>, Status>
-            where
-                B: HttpBody<Data = Bytes> + Send + 'static,
-                B::Error: Into<axum::BoxError>,
-            {
+                request: Incoming,
+            ) -> Result<Response<Body>, Status> {
                 match method {
                     $(Method::$method => $how!(self, method, caller, request, $service, $call),)*
                 }
@@ -88,3 +117,26 @@ macro_rules! define_serve {
 }
 
 with_methods!(define_serve);
+
+impl Routes {
+    /// The future is boxed, so that it does not enlarge the future of frequent calls.
+    fn seldom<'a>(
+        &'a self,
+        method: Method,
+        caller: &'a Caller,
+        request: Incoming,
+        call: Call,
+    ) -> BoxFuture<'a, Result<Response<Body>, Status>> {
+        Box::pin(async move {
+            let (message, _grant) = self.read(caller, request).await?;
+            let called = call(self, method, caller, message)?;
+            caller.connection.budget.to_send(PayloadKind::Answer).await;
+            let (bytes, encode) = called.await?;
+            encoded(bytes, encode, &caller.connection).await
+        })
+    }
+}
+
+fn unencoded(answer: impl Message + 'static) -> Unencoded {
+    (answer.encoded_len(), Box::new(move || unary::response(&answer)))
+}

@@ -214,17 +214,17 @@ pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Reads the message of a request, and returns it with its length and its memory. It may have at
+/// Reads the message of a request, and returns it with its memory. It may have at
 /// most `bytes_max` bytes. If it arrives in several pieces, waits for room in the connection.
 ///
 /// # Errors
 ///
-/// etcd's status for a message that is too large, incomplete or malformed, or if there is no room.
-pub(crate) async fn request<M: Message + Default>(
+/// etcd's status for a message that is too large or incomplete, or if there is no room.
+pub(crate) async fn request(
     body: impl HttpBody<Data = Bytes>,
     bytes_max: usize,
     budget: &ConnectionBudget,
-) -> Result<(M, usize, Option<RequestGrant<'_>>), Status> {
+) -> Result<(Bytes, Option<RequestGrant<'_>>), Status> {
     let mut body = pin!(body);
     let mut message = Arriving::default();
     let (mut unfinished, mut grant) = (None, None);
@@ -252,10 +252,17 @@ pub(crate) async fn request<M: Message + Default>(
     if grant.is_none() {
         grant = RequestGrant::for_whole(budget, Purpose::Request, bytes).await?;
     }
-    match M::decode(message) {
-        Ok(message) => Ok((message, bytes, grant)),
-        Err(why) => Err(Status::internal(format!("grpc: error unmarshalling request: {why}"))),
-    }
+    Ok((message, grant))
+}
+
+/// Decodes the message of a request.
+///
+/// # Errors
+///
+/// etcd's status for a malformed message.
+pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+    M::decode(message)
+        .map_err(|why| Status::internal(format!("grpc: error unmarshalling request: {why}")))
 }
 
 /// The answer of a successful call.

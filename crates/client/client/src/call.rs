@@ -7,6 +7,9 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use proto::Reason;
 use services::Caller;
 use tokio::time::{self, Instant};
@@ -26,6 +29,31 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Limit of attempts at one call, as in etcd's clients. It ends calls that have no timeout.
 const ATTEMPTS_MAX: usize = 100;
+
+/// Makes one attempt at a member, and puts its answer into an [`AnswerSlot`].
+pub(crate) type Attempt<'a> =
+    &'a (dyn Fn(Arc<Link>, Caller) -> BoxFuture<'a, Result<(), Status>> + Sync);
+
+/// Keeps the answer of the attempt that succeeds. So the loops that repeat attempts need no type
+/// parameter, and are compiled once instead of once for each of a hundred calls.
+pub(crate) struct AnswerSlot<A>(Mutex<Option<A>>);
+
+impl<A: Send> AnswerSlot<A> {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    pub(crate) fn filled_by<'a>(
+        &'a self,
+        attempt: impl Future<Output = Result<A, Status>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(attempt.map_ok(|answer| *self.0.lock() = Some(answer)))
+    }
+
+    pub(crate) fn take(&self) -> A {
+        self.0.lock().take().expect("a call succeeds only after an attempt has")
+    }
+}
 
 /// Until when a call may take.
 #[derive(Clone, Copy, Debug)]
@@ -113,21 +141,25 @@ impl Client {
     pub(crate) async fn call<M, R, F>(
         &self,
         message: M,
-        send: impl Fn(Arc<Link>, Caller, M) -> F,
+        send: impl Fn(Arc<Link>, Caller, M) -> F + Sync,
     ) -> Result<R, Error>
     where
-        M: Rules + Clone,
-        F: Future<Output = Result<R, Status>>,
+        M: Rules + Clone + Sync,
+        R: Send,
+        F: Future<Output = Result<R, Status>> + Send,
     {
-        let (deadline, repeat) = (self.deadline(), message.repeat());
-        let mut renewals = 0;
+        let answer = AnswerSlot::new();
+        let attempt = |link, caller| answer.filled_by(send(link, caller, message.clone()));
+        self.call_as_user(message.repeat(), &attempt).await.map(|()| answer.take())
+    }
+
+    async fn call_as_user(&self, repeat: Repeat, attempt: Attempt<'_>) -> Result<(), Error> {
+        let (deadline, mut renewals) = (self.deadline(), 0);
         loop {
             let token = self.tokens.get(deadline).await?;
-            let caller = self.caller(&token);
-            let attempt = |link, caller| send(link, caller, message.clone());
-            let deadlines = Deadlines::both(deadline);
+            let (caller, deadlines) = (self.caller(&token), Deadlines::both(deadline));
             let error = match self.pool.call(deadlines, repeat, &caller, attempt).await {
-                Ok(answer) => return Ok(answer),
+                Ok(()) => return Ok(()),
                 Err(failure) => Error::from(failure),
             };
             if renewals == RENEWALS_MAX || !self.tokens.allows_retry(&error) {
@@ -141,16 +173,13 @@ impl Client {
 
 impl Pool {
     /// Makes attempts until a member answers, `repeat` forbids another one, or a deadline passes.
-    pub(crate) async fn call<R, F>(
+    pub(crate) async fn call(
         &self,
         deadlines: Deadlines,
         repeat: Repeat,
         caller: &Caller,
-        attempt: impl Fn(Arc<Link>, Caller) -> F,
-    ) -> Result<R, Failure>
-    where
-        F: Future<Output = Result<R, Status>>,
-    {
+        attempt: Attempt<'_>,
+    ) -> Result<(), Failure> {
         let mut pauses = Pauses::new(self.members());
         let mut previous = None;
         // A request that stalls each member that works on it must not move for ever.
@@ -163,14 +192,14 @@ impl Pool {
             caller.timeout =
                 deadlines.answer.map(|end| end.saturating_duration_since(Instant::now()));
             let outcome = {
-                let sending = pin!(attempt(Arc::clone(&link), caller));
+                let sending = attempt(Arc::clone(&link), caller);
                 let attended = pin!(self.attend(&link, repeat, &mut moves_left, sending));
                 answer(&link, deadlines, attended).await
             };
             let status = match outcome {
-                Some(Ok(answer)) => {
+                Some(Ok(())) => {
                     self.record_success(link.member);
-                    return Ok(answer);
+                    return Ok(());
                 }
                 Some(Err(status)) => status,
                 None => {
@@ -206,16 +235,13 @@ impl Pool {
 
     /// Runs an attempt that has not been polled yet. Ends it if its member becomes silent and
     /// another member may get the request.
-    async fn attend<R, F>(
+    async fn attend(
         &self,
         link: &Link,
         repeat: Repeat,
         moves_left: &mut usize,
-        mut attempt: Pin<&mut F>,
-    ) -> Result<R, Status>
-    where
-        F: Future<Output = Result<R, Status>>,
-    {
+        mut attempt: BoxFuture<'_, Result<(), Status>>,
+    ) -> Result<(), Status> {
         let Some(liveness) = &link.liveness else { return attempt.await };
         if repeat == Repeat::IfUndone && !link.is_connected() {
             // A request that waits for a connection is sent as soon as there is one, and cannot be

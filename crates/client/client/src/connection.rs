@@ -7,6 +7,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use futures_util::future::Fuse;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use http::uri::PathAndQuery;
@@ -19,6 +20,8 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
+
+use crate::codec::{Encodable, UntypedCodec};
 
 /// The connection to one member. It is opened when it is first used, and again after it breaks.
 pub(crate) struct MemberConnection(pub(crate) Grpc<Channel>);
@@ -35,10 +38,20 @@ impl MemberConnection {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
+        let answer = self.exchange(method, caller, Box::new(message)).await?;
+        A::decode(answer).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// The part of [`Self::unary`] that does not depend on the types of the messages.
+    async fn exchange(
+        &self,
+        method: Method,
+        caller: &Caller,
+        message: Box<dyn Encodable>,
+    ) -> Result<Bytes, Status> {
         let request = request(caller, message)?;
         let mut grpc = self.ready().await?;
-        let response = grpc.unary(request, path(method), ProstCodec::<Q, A>::new()).await?;
-        Ok(response.into_inner())
+        Ok(grpc.unary(request, path(method), UntypedCodec).await?.into_inner())
     }
 
     /// Sends one request, and opens the stream of its answers.

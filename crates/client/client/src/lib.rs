@@ -46,6 +46,7 @@ mod auth;
 mod call;
 mod client;
 mod cluster;
+mod codec;
 mod connection;
 mod download;
 mod election;

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::call::{Deadlines, Failure};
+use crate::call::{AnswerSlot, Attempt, Deadlines, Failure};
 use crate::client::Client;
 use crate::error::Error;
 use crate::liveness::abandoned;
@@ -85,14 +85,17 @@ impl Remote {
         _method: Method,
         caller: &Caller,
         request: Q,
-        send: impl Fn(Arc<Link>, Caller, Q) -> F,
+        send: impl Fn(Arc<Link>, Caller, Q) -> F + Sync,
     ) -> Result<A, Status>
     where
-        Q: Rules + Clone,
-        F: Future<Output = Result<A, Status>>,
+        Q: Rules + Clone + Sync,
+        A: Send,
+        F: Future<Output = Result<A, Status>> + Send,
     {
-        let attempt = |link, caller| send(link, caller, request.clone());
-        self.forward(caller, request.repeat(), request.wait(), attempt).await
+        let answer = AnswerSlot::new();
+        let attempt = |link, caller| answer.filled_by(send(link, caller, request.clone()));
+        self.forward(caller, request.repeat(), request.wait(), &attempt).await?;
+        Ok(answer.take())
     }
 
     /// Forwards one request, and opens the stream of its answers.
@@ -101,12 +104,12 @@ impl Remote {
         method: Method,
         caller: &Caller,
         request: Q,
-        send: impl Fn(Arc<Link>, Caller, Q) -> F,
+        send: impl Fn(Arc<Link>, Caller, Q) -> F + Sync,
     ) -> Result<Messages<A>, Status>
     where
-        Q: Rules + Clone,
+        Q: Rules + Clone + Sync,
         A: 'static,
-        F: Future<Output = Result<Messages<A>, Status>>,
+        F: Future<Output = Result<Messages<A>, Status>> + Send,
     {
         // etcd opens this stream when the election has a leader. Its request is also that of the
         // call `Leader`, whose wait is short.
@@ -122,7 +125,7 @@ impl Remote {
         _method: Method,
         caller: &Caller,
         requests: Messages<Q>,
-        send: impl Fn(Arc<Link>, Caller, Messages<Q>) -> F,
+        send: impl Fn(Arc<Link>, Caller, Messages<Q>) -> F + Sync,
     ) -> Result<Messages<A>, Status>
     where
         Q: Send + 'static,
@@ -144,34 +147,32 @@ impl Remote {
         caller: &Caller,
         repeat: Repeat,
         wait: Wait,
-        attempt: impl Fn(Arc<Link>, Caller) -> F,
+        attempt: impl Fn(Arc<Link>, Caller) -> F + Sync,
     ) -> Result<(Arc<Link>, Messages<A>), Status>
     where
         A: 'static,
-        F: Future<Output = Result<Messages<A>, Status>>,
+        F: Future<Output = Result<Messages<A>, Status>> + Send,
     {
-        let has_timeout = caller.timeout.is_some();
+        let (has_timeout, opened) = (caller.timeout.is_some(), AnswerSlot::new());
         let attempt = |link: Arc<Link>, mut caller: Caller| {
             // A member applies a timeout to the whole stream. The client's is only for the opening.
             if !has_timeout {
                 caller.timeout = None;
             }
             let opening = attempt(Arc::clone(&link), caller);
-            async move { opening.await.map(|answers| (link, answers)) }
+            opened.filled_by(opening.map_ok(|answers| (link, answers)))
         };
-        self.forward(caller, repeat, wait, attempt).await
+        self.forward(caller, repeat, wait, &attempt).await?;
+        Ok(opened.take())
     }
 
-    async fn forward<A, F>(
+    async fn forward(
         &self,
         caller: &Caller,
         repeat: Repeat,
         wait: Wait,
-        attempt: impl Fn(Arc<Link>, Caller) -> F,
-    ) -> Result<A, Status>
-    where
-        F: Future<Output = Result<A, Status>>,
-    {
+        attempt: Attempt<'_>,
+    ) -> Result<(), Status> {
         let now = Instant::now();
         let of_caller = caller.timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX));
         let of_client = self.timeout.map(|timeout| now + timeout);
@@ -199,17 +200,14 @@ impl Remote {
     }
 
     /// Makes a call with the client's token, and again with a new one if a member rejects it.
-    async fn as_user<A, F>(
+    async fn as_user(
         &self,
         tokens: &Tokens,
         deadlines: Deadlines,
         repeat: Repeat,
         caller: &Caller,
-        attempt: impl Fn(Arc<Link>, Caller) -> F,
-    ) -> Result<A, Failure>
-    where
-        F: Future<Output = Result<A, Status>>,
-    {
+        attempt: Attempt<'_>,
+    ) -> Result<(), Failure> {
         let (mut caller, mut renewals) = (caller.clone(), 0);
         loop {
             let token = tokens.get(deadlines.attempts).await.map_err(|error| {
@@ -220,7 +218,7 @@ impl Remote {
                 Failure::Final { status, previous: None }
             })?;
             token.add_to(&mut caller);
-            match self.pool.call(deadlines, repeat, &caller, &attempt).await {
+            match self.pool.call(deadlines, repeat, &caller, attempt).await {
                 Err(Failure::Final { status, .. })
                     if renewals < RENEWALS_MAX
                         && tokens.allows_retry(&Error::of_status(&status)) =>

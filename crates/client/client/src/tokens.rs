@@ -16,7 +16,7 @@ use services::Caller;
 use tokio::sync;
 use tokio::time::Instant;
 
-use crate::call::{Deadlines, before};
+use crate::call::{AnswerSlot, Deadlines, before};
 use crate::connection::token_metadata;
 use crate::error::Error;
 use crate::pool::{Link, Pool};
@@ -202,10 +202,12 @@ pub(crate) async fn authenticate(
     password: &str,
 ) -> Result<AuthenticateResponse, Error> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+    let answer = AnswerSlot::new();
     let attempt = |link: Arc<Link>, caller: Caller| {
         let request = request.clone();
-        async move { link.services.auth.authenticate(&caller, request).await }
+        answer.filled_by(async move { link.services.auth.authenticate(&caller, request).await })
     };
     let caller = pool.caller();
-    Ok(pool.call(Deadlines::both(deadline), request.repeat(), &caller, attempt).await?)
+    pool.call(Deadlines::both(deadline), request.repeat(), &caller, &attempt).await?;
+    Ok(answer.take())
 }

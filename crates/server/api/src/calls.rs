@@ -47,6 +47,16 @@ pub(crate) enum Origin {
 }
 
 impl Table {
+    /// The checks that come before each handler.
+    async fn admit(&self, method: Method, caller: &Caller) -> Result<(), Status> {
+        self.gate(method, caller)?;
+        if self.is_counted(method) {
+            // Boxed, so that the futures of all calls stay small.
+            Box::pin(self.service.count_call(caller)).await?;
+        }
+        self.service.admit(method, caller).await
+    }
+
     fn gate(&self, method: Method, caller: &Caller) -> Result<(), Status> {
         match self.origin {
             Origin::Client => self.service.gate(method, caller, &HeaderMap::new()),
@@ -139,12 +149,7 @@ macro_rules! calls {
                         -> Result<$answer, Status>
                     {
                         $(self.service.$check(&request)?;)?
-                        self.gate(Method::$method, caller)?;
-                        if self.is_counted(Method::$method) {
-                            // Boxed, so that the futures of all calls stay small.
-                            Box::pin(self.service.count_call(caller)).await?;
-                        }
-                        self.service.admit(Method::$method, caller).await?;
+                        self.admit(Method::$method, caller).await?;
                         self.service.$handler(caller, request).await
                     }
                 )*

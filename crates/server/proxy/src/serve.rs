@@ -1,5 +1,6 @@
 //! Joins the front end, the layers and the remote cluster, and serves them.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,13 +28,21 @@ use crate::upstream;
 /// this time, so it is short.
 const DRAIN: Duration = Duration::from_secs(1);
 
+/// A future that is compiled in this crate. Without the box, the program would compile it, with the
+/// optimization that only members need.
+type Boxed<T> = Pin<Box<dyn Future<Output = T>>>;
+
 /// Begins to listen. The returned future serves clients until `stop` is true. The cluster need not
 /// be reachable yet.
 ///
 /// # Errors
 ///
 /// When an address, an endpoint or a TLS file cannot be used, or an endpoint is the proxy itself.
-pub async fn start(
+pub fn start(config: Config, stop: watch::Receiver<bool>) -> Boxed<Result<Boxed<()>, Error>> {
+    Box::pin(async { Ok(Box::pin(prepare(config, stop).await?) as Boxed<()>) })
+}
+
+async fn prepare(
     config: Config,
     stop: watch::Receiver<bool>,
 ) -> Result<impl Future<Output = ()>, Error> {

@@ -12,7 +12,7 @@ use proto::spliced::RangeResponse;
 use services::ConnectionBudget;
 use tonic::{Code, Status};
 
-use super::{Arriving, WHOLE_BYTES_MAX, check_encoding, range, request, response};
+use super::{Arriving, WHOLE_BYTES_MAX, check_encoding, decode, range, request, response};
 
 const BYTES_MAX: usize = 100;
 
@@ -35,7 +35,7 @@ fn framed(message: &impl Message) -> Vec<u8> {
 fn read(frames: &[&[u8]]) -> Result<PutRequest, (Code, String)> {
     let budget = ConnectionBudget::default();
     let read = request(body(frames), BYTES_MAX, &budget).now_or_never();
-    let read = read.expect("all frames are there").map(|(message, ..)| message);
+    let read = read.expect("all frames are there").and_then(|(message, _)| decode(message));
     read.map_err(|status: Status| (status.code(), status.message().to_owned()))
 }
 
@@ -95,9 +95,9 @@ fn a_transaction_that_is_nested_too_deep_is_refused() {
         let length = u32::try_from(txn.len()).expect("it is short");
         let frame = [&[0][..], &length.to_be_bytes(), &txn].concat();
         let budget = ConnectionBudget::default();
-        let read = request::<TxnRequest>(body(&[&frame]), usize::MAX, &budget);
+        let read = request(body(&[&frame]), usize::MAX, &budget);
         let read = read.now_or_never().expect("all frames are there");
-        let read = read.map(|(message, bytes, _)| (message, bytes));
+        let read = read.and_then(|(message, _)| decode::<TxnRequest>(message));
         read.map_err(|status: Status| (status.code(), status.message().to_owned()))
     };
     for levels in [49, 50, 100, 128] {
