@@ -86,10 +86,11 @@ fn panel_for<'a>(
     scale: Scale,
 ) -> &'a mut Panel {
     let title = format!("{load}, {}", plural(members, "member"));
-    match all.iter().position(|panel| panel.title == title) {
-        Some(position) => &mut all[position],
-        None => all.push_mut(Panel { title, lines: Vec::new(), marks: Vec::new(), scale }),
+    let position = all.iter().position(|panel| panel.title == title).unwrap_or(all.len());
+    if position == all.len() {
+        all.push(Panel { title, lines: Vec::new(), marks: Vec::new(), scale });
     }
+    &mut all[position]
 }
 
 /// The first and the last quantile of a plot, 50 % and 99.99 %, in nines.

@@ -8,6 +8,7 @@ use std::fs;
 use std::future::pending;
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, sockopt};
+use rustix::net::{AddressFamily, RecvFlags, SocketType, recv, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{
     TcpListener, TcpSocket, TcpStream, UnixListener, UnixSocket, UnixStream, lookup_host,
@@ -269,13 +270,27 @@ async fn bind_udp(url: &Url, ports: Ports) -> io::Result<Vec<UdpSocket>> {
 
 fn bind_udp_at(address: SocketAddr, ports: Ports) -> io::Result<UdpSocket> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket = rustix::net::socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
+    let socket = udp_socket(family)?;
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }
     sockopt::set_socket_reuseport(&socket, ports == Ports::Shared)?;
     rustix::net::bind(&socket, &address)?;
     Ok(socket.into())
+}
+
+/// A socket that programs started by this process do not inherit.
+#[cfg(not(target_vendor = "apple"))]
+fn udp_socket(family: AddressFamily) -> rustix::io::Result<OwnedFd> {
+    rustix::net::socket_with(family, SocketType::DGRAM, rustix::net::SocketFlags::CLOEXEC, None)
+}
+
+/// macOS has no flag for that in the call that creates a socket.
+#[cfg(target_vendor = "apple")]
+fn udp_socket(family: AddressFamily) -> rustix::io::Result<OwnedFd> {
+    let socket = rustix::net::socket(family, SocketType::DGRAM, None)?;
+    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
+    Ok(socket)
 }
 
 /// Binds a Unix socket. Replaces the socket of a program that was killed, but never a socket that
