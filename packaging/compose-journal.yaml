@@ -17,7 +17,7 @@ services:
     restart: unless-stopped
 
   member:
-    image: etcdd:3.7.1-1
+    image: etcdd:3.7.5-3
     command:
       - etcd
       - --consensus=journal

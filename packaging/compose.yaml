@@ -4,7 +4,7 @@ version: "3.4"
 
 services:
   etcd1: &member
-    image: etcdd:3.7.1-1
+    image: etcdd:3.7.5-3
     command:
       - etcd
       - --data-dir=/var/lib/etcd/data

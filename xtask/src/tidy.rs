@@ -9,6 +9,7 @@ mod crate_roots;
 mod layers;
 mod lexemes;
 mod manifests;
+mod profiles;
 mod purity;
 mod sizes;
 mod source;
@@ -27,11 +28,12 @@ use crate::build::usage;
 pub(crate) const DOES: &str =
     "check layers, circles, purity, sizes, words, manifests, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 9] = [
+const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 10] = [
     circles::check,
     crate_roots::check,
     layers::check,
     manifests::check,
+    profiles::check,
     purity::check,
     sizes::check,
     unsafety::check,

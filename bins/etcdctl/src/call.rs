@@ -144,10 +144,7 @@ impl Call {
 
 impl Session {
     fn open(flags: &Parsed) -> Result<Self, Failure> {
-        let variables = env::vars_os().map(|(name, value)| {
-            (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
-        });
-        let settings = Settings::read(flags, variables, password::ask)?;
+        let settings = Settings::read(flags, variables(), password::ask)?;
         settings.remarks.iter().for_each(|remark| eprintln!("{remark}"));
         let has_cluster = settings.offline.is_none();
         if has_cluster && settings.endpoints.is_empty() {
@@ -163,7 +160,14 @@ impl Session {
     }
 }
 
-fn new_client(settings: &Settings, runtime: &Runtime) -> Result<Client, Failure> {
+/// The environment variables, as text.
+pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
+    env::vars_os().map(|(name, value)| {
+        (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
+    })
+}
+
+pub(crate) fn new_client(settings: &Settings, runtime: &Runtime) -> Result<Client, Failure> {
     let options = Options {
         endpoints: settings.endpoints.clone(),
         tls: settings.tls.clone(),

@@ -10,7 +10,8 @@
 //! standard output and errors to standard error. Its output and its exit codes are those of
 //! `etcdctl` of etcd 3.7. The crates `tools` and `backup` do the work of the larger commands.
 //!
-//! With `ETCDCTL_API=2`, the module `v2` runs the commands of etcd 3.4's v2 API instead.
+//! With `ETCDCTL_API=2`, the module `v2` runs the commands of etcd 3.4's v2 API instead,
+//! unless `leftover` finds that the members lack that API.
 //!
 //! # Invariants
 //!
@@ -27,6 +28,7 @@ mod child;
 mod commands;
 mod features;
 mod global;
+mod leftover;
 mod offline;
 mod password;
 mod print;
@@ -42,7 +44,8 @@ use cmdline::{command, failure, flags, help};
 
 fn main() -> ExitCode {
     let arguments: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
-    let outcome = match std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2") {
+    let names_v2 = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2");
+    let outcome = match names_v2 && !leftover::means_v3(&arguments) {
         true if features::V2.is_on => return v2::run(&arguments),
         true => Err(features::V2.missing()),
         false => command::run(&tree::ROOT, &arguments).map_err(offline::with_reason),

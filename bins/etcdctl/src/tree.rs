@@ -315,7 +315,8 @@ static ENDPOINT: [Command; 3] = [
         "",
         "Prints the version, the database size and the raft state of each endpoint.",
         endpoint::status,
-    ),
+    )
+    .flags(&endpoint::STATUS_FLAGS),
 ];
 
 static MEMBER: [Command; 6] = [
@@ -493,12 +494,7 @@ static OWN: [Command; 7] = [
     )
     .flags(&mirror::FLAGS),
     Command::new("options", "", "Lists the flags that all commands accept.", own::options),
-    Command::new(
-        "version",
-        "",
-        "Prints the version of this program and of the etcd API.",
-        own::version,
-    ),
+    Command::new("version", "", "Prints the versions of etcd, its API and etcdd.", own::version),
 ];
 
 static CHECK: [Command; 2] = [

@@ -17,8 +17,10 @@ mod table;
 mod users;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use proto::ETCD_VERSION;
+use tools::probe::V2Support;
 
 use self::call::Call;
 use self::failure::{Exit, Failure, print};
@@ -31,6 +33,21 @@ pub(crate) fn run(arguments: &[Vec<u8>]) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
+}
+
+/// Whether the members that a command would call serve the v2 API; `None` if the arguments are no
+/// valid command.
+pub(crate) fn support(arguments: &[Vec<u8>], within: Duration) -> Option<V2Support> {
+    let global = Parsed::new(ROOT.flags, layout(&ROOT), arguments).ok()?;
+    let (mut command, mut flags) = (&ROOT, global.clone());
+    while let Action::Choose(commands) = command.action {
+        let (name, rest) = flags.arguments.split_first()?;
+        command = commands.iter().find(|command| command.name.as_bytes() == name)?;
+        flags = Parsed::new(command.flags, layout(command), rest).ok()?;
+    }
+    // The command itself reports mistakes in its settings.
+    let support = Call::new(global, flags).and_then(|call| call.support(within));
+    Some(support.unwrap_or(V2Support::Unknown))
 }
 
 fn dispatch(arguments: &[Vec<u8>]) -> Result<(), Failure> {
@@ -67,15 +84,19 @@ fn dispatch(arguments: &[Vec<u8>]) -> Result<(), Failure> {
 
 /// Reads the flags of a command. If they are wrong, this function prints its help.
 fn parse(command: &Command, path: &str, arguments: &[Vec<u8>]) -> Result<Parsed, Failure> {
-    let (layout, mark) = match command.action {
-        Action::Run(_) => (Layout::Mixed, ':'),
-        Action::Choose(_) => (Layout::FlagsFirst, '.'),
-    };
-    match Parsed::new(command.flags, layout, arguments) {
+    let mark = if matches!(command.action, Action::Run(_)) { ':' } else { '.' };
+    match Parsed::new(command.flags, layout(command), arguments) {
         Ok(parsed) => Ok(parsed),
         Err(why) => {
             print(format!("Incorrect Usage{mark} {why}\n\n{}", help::text(command, path)))?;
             Err(Failure::plain(why))
         }
+    }
+}
+
+fn layout(command: &Command) -> Layout {
+    match command.action {
+        Action::Run(_) => Layout::Mixed,
+        Action::Choose(_) => Layout::FlagsFirst,
     }
 }

@@ -47,5 +47,6 @@ fn main() -> ExitCode {
     if let Some(code) = command::run(&grpc_proxy::COMMAND, &arguments) {
         return code;
     }
-    member::run_of(member::Assembly::usual().listing(COMMANDS), arguments, variables)
+    let assembly = member::Assembly::usual().listing(COMMANDS).with_release(release::RELEASE);
+    member::run_of(assembly, arguments, variables)
 }

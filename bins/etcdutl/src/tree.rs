@@ -87,7 +87,7 @@ static OWN: [Command; 4] = [
     complete::command(completion),
     Command::help(),
     Command::new("options", "", "Lists the flags that all commands accept.", options),
-    Command::new("version", "", "Prints the version of this program and of the etcd API.", version),
+    Command::new("version", "", "Prints the versions of etcd, its API and etcdd.", version),
 ];
 
 pub(crate) fn completion(call: &Parsed) -> Result<(), Failure> {
@@ -99,5 +99,5 @@ pub(crate) fn options(_: &Parsed) -> Result<(), Failure> {
 }
 
 pub(crate) fn version(_: &Parsed) -> Result<(), Failure> {
-    write_out(help::version(ROOT.name, ETCD_VERSION).as_bytes())
+    help::print_version(ROOT.name, ETCD_VERSION, release::RELEASE)
 }

@@ -33,6 +33,7 @@ const HARNESS: &str = "crates/harness";
 const LAYERS: &[Layer] = &[
     layer(HARNESS, &[], &[]),
     layer(UNITS, &[], &[]),
+    layer("crates/release", &[], &[]),
     layer("crates/core/scheduler", &[UNITS], &[]),
     layer("crates/server/budget", &[], &[]),
     layer("crates/etcd/proto", &[], &[]),
@@ -582,6 +583,7 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/srv",
             "crates/etcd/tls",
             "crates/etcd/urls",
+            "crates/release",
             "crates/server/forwarder",
             "crates/server/proxy",
             "crates/server/member",
@@ -604,12 +606,19 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/srv",
             "crates/etcd/tls",
             "crates/etcd/urls",
+            "crates/release",
         ],
         &[],
     ),
     layer(
         "bins/etcdutl",
-        &["crates/client/cmdline", "crates/etcd/go", "crates/etcd/proto", "crates/server/datadir"],
+        &[
+            "crates/client/cmdline",
+            "crates/etcd/go",
+            "crates/etcd/proto",
+            "crates/release",
+            "crates/server/datadir",
+        ],
         &[],
     ),
     // Tests and benchmarks. They use the programs as clients do, or measure single crates.
@@ -640,6 +649,7 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
+    layer("examples", &[], &["crates/client/client", "crates/server/server"]),
     layer("xtask", &[HARNESS], &[]),
 ];
 

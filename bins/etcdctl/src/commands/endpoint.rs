@@ -4,12 +4,14 @@ use std::time::Instant;
 
 use client::{Client, Consistency, Get, Reason};
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use tools::probe;
 
 use crate::call::{Call, log_cause};
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType};
-use crate::print::{Answer, Health, alarm_word};
+use crate::print::{Answer, Format, Health, alarm_word};
 
 pub(crate) static CLUSTER_FLAG: [Flag; 1] = [Flag::new(
     "cluster",
@@ -21,6 +23,12 @@ pub(crate) static HASHKV_FLAGS: [Flag; 1] = [Flag::new(
     "rev",
     FlagType::Int,
     "hash the history up to this revision; 0 means the current one",
+)];
+
+pub(crate) static STATUS_FLAGS: [Flag; 1] = [Flag::new(
+    "release",
+    FlagType::Bool,
+    "also print each member's release of etcdd to standard error; the format table always does",
 )];
 
 /// The key that the health check reads. It need not exist.
@@ -39,7 +47,29 @@ pub(crate) fn status(call: &Call) -> Result<(), Failure> {
         }
     }
     call.show(Answer::Statuses(&statuses))?;
+    // Scripts read the other formats, often together with standard error.
+    if call.flags.bool("release") || call.settings()?.format == Format::Table {
+        let endpoints: Vec<&str> = statuses.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
+        show_releases(call, &endpoints)?;
+    }
     if failed { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
+}
+
+/// Prints a line for each member that names its release. With `--release`, each other member has a
+/// line with the reason.
+fn show_releases(call: &Call, endpoints: &[&str]) -> Result<(), Failure> {
+    let settings = call.settings()?;
+    let ask = |endpoint| probe::release(endpoint, settings.tls.as_ref(), settings.dial_timeout);
+    let releases = call.wait(join_all(endpoints.iter().copied().map(ask)))?;
+    for (endpoint, release) in endpoints.iter().zip(releases) {
+        match release {
+            Ok(Some(release)) => eprintln!("{endpoint} runs etcdd {release}"),
+            _ if !call.flags.bool("release") => {}
+            Ok(None) => eprintln!("{endpoint} runs etcd, or etcdd 0.1.2 or earlier"),
+            Err(why) => eprintln!("{endpoint} runs an unknown release: {why}"),
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn hashkv(call: &Call) -> Result<(), Failure> {

@@ -17,5 +17,5 @@ pub(crate) fn options(_: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn version(_: &Call) -> Result<(), Failure> {
-    write_out(help::version(ROOT.name, ETCD_VERSION).as_bytes())
+    help::print_version(ROOT.name, ETCD_VERSION, release::RELEASE)
 }

@@ -2,9 +2,11 @@
 
 use std::env;
 use std::io::{self, IsTerminal, stdin};
+use std::time::Duration;
 
 use srv::Domain;
 use tokio::runtime::{Builder, Runtime};
+use tools::probe::{V2Support, v2_support};
 use v2client::{Client, Error, Members, Options};
 
 use super::failure::{Exit, Failure, print};
@@ -36,6 +38,13 @@ impl Call {
         // The program does not wait for name lookups, or for the children of `exec-watch`.
         self.runtime.shutdown_background();
         result
+    }
+
+    /// Whether the endpoints serve the v2 API.
+    pub(super) fn support(self, within: Duration) -> Result<V2Support, Failure> {
+        let support = self.wait(v2_support(&self.endpoints()?, self.tls()?.as_ref(), within));
+        self.runtime.shutdown_background();
+        Ok(support)
     }
 
     /// Runs a future to its end.

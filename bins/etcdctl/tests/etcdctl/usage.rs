@@ -120,7 +120,7 @@ fn help_is_printed() {
     }
     let text = out(&["options"]);
     assert!(text.contains("  -w, --write-out string             "), "{text}");
-    assert_eq!(out(&["version"]), "etcdctl version: 3.7.1\nAPI version: 3.7\n");
+    assert_eq!(out(&["version"]), "etcdctl version: 3.7.5\nAPI version: 3.7\n");
 }
 
 #[test]

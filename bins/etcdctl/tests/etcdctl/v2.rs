@@ -253,6 +253,48 @@ fn a_closed_port_is_reported_as_in_etcd() {
     }
 }
 
+/// Runs our `etcdctl` with `ETCDCTL_API=2`, an endpoint without a scheme, and no flag of that API.
+fn with_leftover(setup: &MemberSetup, line: &str) -> (Option<i32>, String, String) {
+    let mut command = Command::new(OURS);
+    command.env("ETCDCTL_API", "2").env("ETCDCTL_COMMAND_TIMEOUT", "1m");
+    command.env("ETCDCTL_ENDPOINTS", setup.client_url.trim_start_matches("http://"));
+    command.args(line.split(' '));
+    outcome(command, "")
+}
+
+#[test]
+fn a_leftover_variable_is_ignored_at_a_member_without_the_v2_api() {
+    let only_grpc = format!("--listen-client-http-urls=http://{}", free_address());
+    for flag in ["--enable-v2=false", &only_grpc] {
+        let setup = MemberSetup::new("m0");
+        let _server = setup.start(Command::new(etcdd()).arg(flag));
+        for (line, printed) in [
+            ("put /a/b one", "OK\n"),
+            ("get /a/b", "/a/b\none\n"),
+            ("get --prefix /a --print-value-only", "one\n"),
+            ("member list", ", started, m0, "),
+            ("endpoint status -w fields", "\"IsLearner\" : false"),
+        ] {
+            let (code, out, err) = with_leftover(&setup, line);
+            assert!(code == Some(0) && out.contains(printed), "{flag}: {line}: {out}{err}");
+            assert!(err.contains("unrecognized environment variable"), "{flag}: {line}: {err}");
+        }
+        // A command that only the v2 API has must not change anything.
+        assert_eq!(with_leftover(&setup, "rm /a/b").0, Some(4));
+        assert_eq!(with_leftover(&setup, "get /a/b").1, "/a/b\none\n");
+    }
+}
+
+#[test]
+fn the_variable_holds_at_a_member_with_the_v2_api() {
+    let setup = MemberSetup::new("m0");
+    let _server = setup.start(Command::new(etcdd()).arg("--enable-v2"));
+    assert_eq!(with_leftover(&setup, "set /a/b one").0, Some(0));
+    assert_eq!(with_leftover(&setup, "get /a/b"), (Some(0), "one\n".to_owned(), String::new()));
+    assert!(with_leftover(&setup, "member list").1.contains(": name=m0 "));
+    assert_eq!(with_leftover(&setup, "put /a/b two").0, Some(3));
+}
+
 #[test]
 fn watches_continue_until_a_signal() {
     let side = Side::ours();

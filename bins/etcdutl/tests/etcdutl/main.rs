@@ -21,8 +21,9 @@ fn ours(arguments: &[&str]) -> (Option<i32>, String, String) {
 
 #[test]
 fn version_and_help_are_printed() {
-    let expected = "etcdutl version: 3.7.1\nAPI version: 3.7\n";
-    assert_eq!(ours(&["version"]), (Some(0), expected.to_owned(), String::new()));
+    let expected = "etcdutl version: 3.7.5\nAPI version: 3.7\n";
+    let release = format!("etcdd release: {}\n", release::RELEASE);
+    assert_eq!(ours(&["version"]), (Some(0), expected.to_owned(), release));
     for arguments in [&["--help"][..], &["help"], &[]] {
         let (code, help, _) = ours(arguments);
         assert!(code == Some(0) && help.contains("  convert "), "{help}");

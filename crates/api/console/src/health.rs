@@ -56,6 +56,7 @@ fn member(member: &Member) -> Value {
     let status = member.status.as_ref().map(|status| {
         json!({
             "version": status.version,
+            "release": member.release,
             "raft_term": status.term.to_string(),
             "raft_index": status.index.to_string(),
             "revision": status.revision.to_string(),

@@ -165,7 +165,7 @@ pub fn run<C: From<Parsed>>(
     {
         return Err(Failure::new(Exit::Error, unknown_command(root, &rest[unknown])));
     }
-    let mut flags = match Parsed::new(flags_of(&path)).read(&rest) {
+    let flags = match read_flags(&path, &rest) {
         Ok(flags) => flags,
         Err(FlagError::Help) => {
             return write_out(help::help(&path).as_bytes());
@@ -175,12 +175,25 @@ pub fn run<C: From<Parsed>>(
             return Err(Failure { usage, ..Failure::new(Exit::Error, message) });
         }
     };
-    flags.command = path[1..].iter().map(|command| command.name).collect();
     match command.does {
         CommandAction::Group(_) => write_out(help::help(&path).as_bytes()),
         CommandAction::Help => help_with(root, &flags.arguments),
         CommandAction::Run(run) => run(&C::from(flags)),
     }
+}
+
+/// The flags of the command that [`run`] would call; `None` if it would print a help or a mistake.
+#[must_use]
+pub fn parse<C>(root: &'static Command<C>, arguments: &[Vec<u8>]) -> Option<Parsed> {
+    let (path, rest) = find(root, arguments);
+    let CommandAction::Run(_) = path.last()?.does else { return None };
+    read_flags(&path, &rest).ok()
+}
+
+fn read_flags<C>(path: &Path<C>, arguments: &[Vec<u8>]) -> Result<Parsed, FlagError> {
+    let mut flags = Parsed::new(flags_of(path)).read(arguments)?;
+    flags.command = path[1..].iter().map(|command| command.name).collect();
+    Ok(flags)
 }
 
 /// Follows the arguments from the root to a subcommand. Returns the path to it and the arguments

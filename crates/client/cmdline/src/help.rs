@@ -3,6 +3,7 @@
 use go::quote;
 
 use crate::command::{Command, CommandAction, Path};
+use crate::failure::{Failure, write_out};
 use crate::flags::{Flag, FlagType};
 
 /// The output of the command `version`: the release of etcd with which the program is compatible,
@@ -11,6 +12,18 @@ use crate::flags::{Flag, FlagType};
 pub fn version(program: &str, etcd: &str) -> String {
     let api = etcd.rsplit_once('.').map_or(etcd, |(api, _)| api);
     format!("{program} version: {etcd}\nAPI version: {api}\n")
+}
+
+/// Prints [`version`], and then etcdd's release. That line goes to standard error, because scripts
+/// for etcd parse the output.
+///
+/// # Errors
+///
+/// If the output cannot be written.
+pub fn print_version(program: &str, etcd: &str, release: &str) -> Result<(), Failure> {
+    write_out(version(program, etcd).as_bytes())?;
+    eprintln!("etcdd release: {release}");
+    Ok(())
 }
 
 static HELP: Flag = Flag::new("help", FlagType::Bool, "print help").short('h');

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Each module has a Cargo feature of its name, and none is on by default. The inputs are a
-//! [`client::Client`] and options. The outputs are values and typed errors. Backups are in the
-//! crate `backup`.
+//! [`client::Client`] and options; `probe` takes an endpoint instead, and reads its pages. The
+//! outputs are values and typed errors. Backups are in the crate `backup`.
 //!
 //! # Invariants
 //!
@@ -37,5 +37,7 @@ pub mod inspect;
 pub mod migrate;
 #[cfg(feature = "mirror")]
 pub mod mirror;
-#[cfg(any(feature = "checks", feature = "doctor", feature = "migrate"))]
+#[cfg(any(feature = "checks", feature = "doctor", feature = "migrate", feature = "probe"))]
 mod page;
+#[cfg(feature = "probe")]
+pub mod probe;

@@ -57,4 +57,4 @@ pub use nesting::NESTING_MAX;
 pub use prefix::prefix_end;
 pub use reason::Reason;
 pub use rules::ApplyRule;
-pub use version::{ETCD_VERSION, V2_PROBE_REVISION};
+pub use version::{ETCD_VERSION, RELEASE_HEADER, V2_PROBE_REVISION};

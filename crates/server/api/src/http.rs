@@ -11,6 +11,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use port::{JSON, Query, TEXT, failure, not_found, page};
+use proto::RELEASE_HEADER;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
 use state::read;
 
@@ -53,7 +54,7 @@ pub(crate) fn peer_pages(service: Service) -> Router {
 }
 
 async fn version(State(service): State<Service>) -> Response {
-    version_page(&service, VERSION)
+    ([(RELEASE_HEADER, service.facts.release)], version_page(&service, VERSION)).into_response()
 }
 
 /// A leader of etcd raises the cluster's version to the lowest one on these pages. So the members

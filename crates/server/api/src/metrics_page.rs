@@ -25,6 +25,8 @@ pub struct ProgramInfo {
     pub features: Vec<Feature>,
     /// The version of the language's runtime, as `--version` shows it.
     pub runtime: &'static str,
+    /// The release of etcdd, and its commit after a `+` if that is known.
+    pub release: &'static str,
 }
 
 /// A feature gate.
@@ -46,6 +48,8 @@ impl ProgramInfo {
         }
         page.add("etcd_server_go_version", &[("server_go_version", self.runtime)], true);
         page.add("go_info", &[("version", self.runtime)], true);
+        let (release, commit) = self.release.split_once('+').unwrap_or((self.release, ""));
+        page.add("etcdd_build_info", &[("commit", commit), ("release", release)], true);
     }
 }
 

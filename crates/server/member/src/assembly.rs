@@ -7,6 +7,7 @@ use axum::Router;
 use datadir::{JournalPart, Journals};
 use host::Handle;
 
+use crate::build_info::RELEASE;
 use crate::parts::ChosenParts;
 use crate::repair::Restart;
 use crate::{BadConfig, Config, Error, Member, Parts};
@@ -19,6 +20,7 @@ pub struct Assembly {
     journals: Journals,
     routes: Option<Routes>,
     pub(crate) commands: &'static [(&'static str, &'static str)],
+    pub(crate) release: &'static str,
 }
 
 /// Creates the additional routes from the member's handle.
@@ -34,7 +36,8 @@ impl Assembly {
     /// These parts, and etcd's API alone.
     #[must_use]
     pub fn of(parts: Parts) -> Self {
-        Self { parts, journals: Journals::compiled_in(), routes: None, commands: &[] }
+        let journals = Journals::compiled_in();
+        Self { parts, journals, routes: None, commands: &[], release: RELEASE }
     }
 
     /// Also offers this part for `--journal`, if its URL has this scheme. `--consensus=journal`
@@ -68,6 +71,13 @@ impl Assembly {
         Self { commands, ..self }
     }
 
+    /// Shows this release in the version, the log, the metrics and the page `/version`: a number,
+    /// and optionally `+` and a commit. The default is the number of etcdd's release.
+    #[must_use]
+    pub fn with_release(self, release: &'static str) -> Self {
+        Self { release, ..self }
+    }
+
     /// Starts a member, and returns when it has joined its cluster and serves clients. This takes
     /// until a majority of the members runs, or until the journal answers. If the future is
     /// dropped, the member ends.
@@ -86,7 +96,8 @@ impl Assembly {
         if let Some(journal) = &config.cluster.journal {
             chosen.journal = Some(self.journals.connector(&journal.location)?);
         }
-        Ok(Settled { config, chosen, routes: self.routes, restart: Restart::default() })
+        let Self { routes, release, .. } = self;
+        Ok(Settled { config, chosen, routes, restart: Restart::default(), release })
     }
 }
 
@@ -118,6 +129,7 @@ pub(crate) struct Settled {
     pub(crate) chosen: ChosenParts,
     pub(crate) routes: Option<Routes>,
     pub(crate) restart: Restart,
+    pub(crate) release: &'static str,
 }
 
 impl Settled {
@@ -128,6 +140,7 @@ impl Settled {
             chosen: self.chosen.clone(),
             routes: None,
             restart: self.restart.clone(),
+            release: self.release,
         })
     }
 }

@@ -1,10 +1,15 @@
 //! What etcd reports about its build, and the values of this program for it.
 
-/// The value in the place of the commit that an etcd was built from.
-pub(crate) const GIT_SHA: &str = concat!("etcdd-", env!("CARGO_PKG_VERSION"));
+/// The release of a member whose program does not name its commit.
+pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// The value in the place of the Go compiler's version.
 pub(crate) const GO_VERSION: &str = "none";
+
+/// The value in the place of the commit that an etcd was built from.
+pub(crate) fn git_sha(release: &str) -> String {
+    format!("etcdd-{release}")
+}
 
 /// The processor's architecture, by its name in Go.
 pub(crate) fn architecture() -> &'static str {

@@ -75,7 +75,7 @@ impl Member {
     }
 
     pub(crate) async fn assemble(settled: Settled) -> Result<Self, Error> {
-        let Settled { config, chosen, routes, restart } = settled;
+        let Settled { config, chosen, routes, restart, release } = settled;
         let logins = logins(&config)?;
         let diagnostics = Diagnostics::start(&config.diagnostics)?;
         let ports = if config.socket_reuse_port { Ports::Shared } else { Ports::Exclusive };
@@ -85,7 +85,7 @@ impl Member {
         let checks = bind_if_any(config.listen_metrics_urls.as_ref(), ports).await?;
         let mut peers = adoption::convert(&config, &chosen, peers, ports).await?;
         let data = repair::inspect(&config, &chosen)?;
-        introduce(&config, &chosen, &data);
+        introduce(&config, &chosen, &data, release);
         let security = Security::open(&config, &*chosen.transport)?;
         let plan = Arc::new(Plan::new(config, data, chosen, security, restart));
         let config = &plan.config;
@@ -109,7 +109,7 @@ impl Member {
             corruption::check(&handle).await.inspect_err(note)?;
         }
         let stop = watch::Sender::new(false);
-        let (api, port) = api_of(&handle, &plan, logins, &diagnostics, stop.subscribe());
+        let (api, port) = api_of(&handle, &plan, release, logins, &diagnostics, stop.subscribe());
         let port = port.with_router(routes.map_or_else(Router::new, |make| make(&handle)));
         carried.served = carried.served.merge(api.peers());
         let peers = serve_peers(peers, carried, workers, &plan)?;
@@ -253,14 +253,14 @@ async fn bind_if_any(urls: Option<&Urls>, ports: Ports) -> Result<Option<Bound>,
 }
 
 /// Logs the settings, and warns if a limit is very high or a part keeps nothing on disk.
-fn introduce(config: &Config, chosen: &ChosenParts, data: &DataDir) {
+fn introduce(config: &Config, chosen: &ChosenParts, data: &DataDir, release: &str) {
     let (kind, message) = if data.has_log {
         ("member", "server has already been initialized")
     } else {
         ("empty", "Initialize and start etcd server")
     };
     info!("data-dir" = %config.data_dir.display(), "dir-type" = kind, "{message}");
-    let fields = config.shown(data.has_log);
+    let fields = config.shown(data.has_log, release);
     let fields = fields.into_iter().map(|(name, value)| format!("\"{name}\":{value}"));
     // One field for all; see `log::FIELDS`.
     let fields = format!("{{{}}}", fields.collect::<Vec<_>>().join(","));
@@ -507,12 +507,13 @@ fn logins(config: &Config) -> Result<Logins, Error> {
 fn api_of(
     handle: &Handle,
     plan: &Plan,
+    release: &'static str,
     logins: Logins,
     diagnostics: &Diagnostics,
     stopping: watch::Receiver<bool>,
 ) -> (Api, ClientPort) {
     let (config, limits) = (&plan.config, api_options(plan));
-    let facts = ProgramInfo { features: config.features(), runtime: GO_VERSION };
+    let facts = ProgramInfo { features: config.features(), runtime: GO_VERSION, release };
     let api = Api::new(handle.clone(), limits, logins, stopping.clone()).with_facts(facts);
     let api = if config.cluster.learner_serves { api.with_serving_learner() } else { api };
     let settings = config.shared_settings();

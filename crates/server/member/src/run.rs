@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{Dispatch, Level, info, warn};
 
 use crate::assembly::Settled;
-use crate::build_info::{GIT_SHA, GO_VERSION, architecture};
+use crate::build_info::{GO_VERSION, architecture, git_sha};
 use crate::config::{
     Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings, help, parse, usage,
 };
@@ -55,7 +55,7 @@ pub fn run_of(
     let notify = notify.map(|(_, socket)| socket.clone());
     let settings = match parse(arguments.iter().cloned(), variables) {
         Ok(Invocation::Help) => return write_out(&help(assembly.commands)),
-        Ok(Invocation::Version) => return write_out(&version()),
+        Ok(Invocation::Version) => return write_out(&version(assembly.release)),
         Ok(Invocation::Run(settings)) => settings,
         Err(Misuse::Syntax(text)) => {
             eprint!("{text}\n{}", usage(assembly.commands));
@@ -290,10 +290,11 @@ fn handler(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
 }
 
 /// Four lines as in etcd, because tools read the version from them.
-fn version() -> String {
+fn version(release: &str) -> String {
+    let sha = git_sha(release);
     let (os, arch) = (std::env::consts::OS, architecture());
     format!(
-        "etcd Version: {}\nGit SHA: {GIT_SHA}\nGo Version: {GO_VERSION}\nGo OS/Arch: {os}/{arch}\n",
+        "etcd Version: {}\nGit SHA: {sha}\nGo Version: {GO_VERSION}\nGo OS/Arch: {os}/{arch}\n",
         api::VERSION
     )
 }

@@ -78,6 +78,15 @@ impl Metrics {
         self.0.keys().any(|name| name.starts_with("etcdd_"))
     }
 
+    /// The release of etcdd with its commit, such as `0.1.3+1a2b3c4d5`.
+    pub(super) fn release(&self) -> Option<String> {
+        let build = self.series("etcdd_build_info").first()?;
+        Some(match (build.label("release"), build.label("commit")) {
+            (release, "") => release.to_owned(),
+            (release, commit) => format!("{release}+{commit}"),
+        })
+    }
+
     /// Whether the page is that of a journal's member.
     pub(super) fn has_journal(&self) -> bool {
         self.value(JOURNAL_HEALTHY).is_some()

@@ -81,6 +81,8 @@ pub struct Member {
     pub endpoint: Option<String>,
     /// The program that it runs, if its metrics can be read.
     pub program: Option<Implementation>,
+    /// Its release of etcdd with the commit. Releases before 0.1.3 do not name theirs.
+    pub release: Option<String>,
     /// The committed entries that it has not applied.
     pub lag: Option<u64>,
     /// How long its status has taken, including the connection.
@@ -323,6 +325,7 @@ impl Member {
             state: MemberState::Up,
             endpoint: contact.endpoint.clone(),
             program,
+            release: metrics.as_ref().and_then(Metrics::release),
             response_ms: Some(took.as_secs_f64() * 1e3),
             status: Some(MemberStatus::of(status, metrics.as_ref())),
             counters: metrics.as_ref().map(Metrics::counters),

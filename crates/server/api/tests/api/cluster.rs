@@ -64,7 +64,7 @@ async fn a_member_reports_its_status() {
     let world = World::new().await;
     let mut maintenance = world.maintenance();
     let status = world.status().await;
-    assert_eq!((status.version.as_str(), status.leader), ("3.7.1", MEMBER.0));
+    assert_eq!((status.version.as_str(), status.leader), ("3.7.5", MEMBER.0));
     assert!(status.raft_index >= status.raft_applied_index && status.raft_applied_index > 0);
     assert_eq!((status.errors.len(), status.is_learner), (0, false));
     assert_eq!(status.db_size_quota, QUOTA_BYTES.cast_signed());

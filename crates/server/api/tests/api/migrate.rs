@@ -92,12 +92,12 @@ async fn only_the_peers_of_an_open_cluster_see_the_version_of_etcd() {
     let (_, page) = peer_page(&world, Method::GET, "/version", "").await;
     assert!(page.starts_with("{\"etcdserver\":\"3.5.0\",\"etcdcluster\":\"3.5.0\""), "{page}");
     let request = Request::get("/version").body(Body::empty()).expect("it is a request");
-    assert!(world.page(request).await.1.starts_with("{\"etcdserver\":\"3.7.1\""));
+    assert!(world.page(request).await.1.starts_with("{\"etcdserver\":\"3.7.5\""));
 
     migrate(&world, Finish, "").await.expect("no etcd is left");
     assert!(read(&world, MigrationAction::Status, "").await["open"].is_null());
     let (_, page) = peer_page(&world, Method::GET, "/version", "").await;
-    assert!(page.starts_with("{\"etcdserver\":\"3.7.1\""), "{page}");
+    assert!(page.starts_with("{\"etcdserver\":\"3.7.5\""), "{page}");
     let promotion = peer_page(&world, Method::POST, "/members/promote/5", "").await;
     assert_eq!(promotion, (404, "404 page not found\n".to_owned()));
 }

@@ -61,7 +61,7 @@ async fn the_version_is_known_once_the_cluster_has_one() {
     world.until("a version", |state| state.cluster_version.is_some()).await;
     let (head, body) = world.page(request(Method::GET, "/version")).await;
     assert_eq!(head.headers()["content-type"], "application/json");
-    assert_eq!(body, "{\"etcdserver\":\"3.7.1\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}");
+    assert_eq!(body, "{\"etcdserver\":\"3.7.5\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,15 +11,15 @@ use urls::Urls;
 
 use super::{AutoCompaction, ClusterState, Config, LeaseCheckpoints};
 use crate::bootstrap::listing;
-use crate::build_info::{GIT_SHA, GO_VERSION, architecture};
+use crate::build_info::{GO_VERSION, architecture, git_sha};
 
 type Field = (&'static str, Json);
 
 impl Config {
     /// The fields of the line. `is_initialized` tells whether the member has a log, from which it
     /// knows its cluster.
-    pub(crate) fn shown(&self, is_initialized: bool) -> Vec<Field> {
-        let mut fields = program();
+    pub(crate) fn shown(&self, is_initialized: bool, release: &str) -> Vec<Field> {
+        let mut fields = program(release);
         fields.push(("member-initialized", json!(is_initialized)));
         fields.extend(self.member());
         fields.extend(self.addresses(is_initialized));
@@ -172,11 +172,11 @@ impl Config {
     }
 }
 
-fn program() -> Vec<Field> {
+fn program(release: &str) -> Vec<Field> {
     let processors = thread::available_parallelism().map_or(1, usize::from);
     vec![
         ("etcd-version", json!(api::VERSION.to_string())),
-        ("git-sha", json!(GIT_SHA)),
+        ("git-sha", json!(git_sha(release))),
         ("go-version", json!(GO_VERSION)),
         ("go-os", json!(OS)),
         ("go-arch", json!(architecture())),

@@ -195,7 +195,7 @@ fn the_retention_of_history_has_many_forms() {
         let Ok(Invocation::Run(settings)) = parse([], variables) else { panic!("{retention}") };
         let config = Config::from_settings(&settings).expect("the variables are valid");
         assert_eq!(config.auto_compaction, compaction);
-        let fields = config.shown(false);
+        let fields = config.shown(false, "0.1.3");
         let field = |name| &fields.iter().find(|(known, _)| *known == name).expect("it is shown").1;
         assert_eq!(field("auto-compaction-mode"), mode);
         assert_eq!(field("auto-compaction-retention"), shown);
@@ -294,13 +294,14 @@ fn the_log_lists_the_settings_as_etcd_does() {
         "--quota-backend-bytes=-1",
         "--feature-gates=SetMemberLocalAddr=true,FastLeaseKeepAlive=false",
     ]);
-    let fields = config.shown(false);
+    let fields = config.shown(false, "0.1.3");
     assert_eq!(fields.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" "), names);
     let shown = |fields: &[(&str, serde_json::Value)], name: &str| {
         let field = fields.iter().find(|(known, _)| *known == name);
         field.map(|(_, value)| value.to_string())
     };
     for (name, value) in [
+        ("git-sha", "\"etcdd-0.1.3\""),
         ("name", "\"a\""),
         ("data-dir", "\"a.etcd\""),
         ("member-dir", "\"a.etcd/member\""),
@@ -316,5 +317,5 @@ fn the_log_lists_the_settings_as_etcd_does() {
     ] {
         assert_eq!(shown(&fields, name).as_deref(), Some(value), "{name}");
     }
-    assert_eq!(shown(&config.shown(true), "initial-cluster").as_deref(), Some("\"\""));
+    assert_eq!(shown(&config.shown(true, "0.1.3"), "initial-cluster").as_deref(), Some("\"\""));
 }

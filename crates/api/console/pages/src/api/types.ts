@@ -264,7 +264,10 @@ export interface Member {
 }
 
 export interface MemberStatus {
+  /** The version of etcd that the member is, or that it can replace. */
   version: string;
+  /** The release and the commit of etcdd; `null` if the member's metrics do not name them. */
+  release: string | null;
   raft_term: Int64;
   raft_index: Int64;
   revision: Int64;

@@ -78,6 +78,7 @@ function MemberCard({ member, survey }: { member: Member; survey: Survey }) {
           <Fact name="size" value={formatBytes(status.db_bytes)} />
           {leads && <Fact name="revision" value={formatCount(status.revision)} />}
           <Fact name="version" value={status.version} />
+          {status.release && <Fact name="etcdd" value={status.release} />}
         </dl>
       )}
       {problems.map((problem) => (

@@ -133,6 +133,7 @@ function columns(survey: Survey): Column<Member>[] {
     { title: "Client URLs", cell: (member) => lines(member.client_urls) },
     { title: "Peer URLs", cell: (member) => lines(member.peer_urls) },
     { title: "Version", cell: ({ status }) => status?.version },
+    { title: "etcdd", cell: ({ status }) => status?.release },
     { title: "Lag", right: true, cell: ({ status }) => status && formatCount(status.lag) },
     { title: "Size", right: true, cell: size },
   ];

@@ -28,6 +28,7 @@ const SHARED: [&str; 9] = [
 struct Groups<'a>(BTreeMap<String, Vec<&'a Member>>);
 
 pub(super) fn check(evidence: &Evidence, report: &mut Report) {
+    report.facts.extend(releases(evidence));
     report.findings.extend(versions(evidence));
     report.findings.extend(SHARED.into_iter().filter_map(|name| setting(evidence, name)));
     let runs_etcd = |member: &Member| member.program == Some(Implementation::Etcd);
@@ -38,9 +39,33 @@ pub(super) fn check(evidence: &Evidence, report: &mut Report) {
     hashes(evidence, report);
 }
 
-fn versions(evidence: &Evidence) -> Option<Finding> {
+/// A sentence for each release of etcdd that members run.
+fn releases(evidence: &Evidence) -> impl Iterator<Item = String> {
     let mut groups = Groups::default();
-    evidence.now.up().for_each(|(member, status)| groups.add(status.version.clone(), member));
+    for member in &evidence.now.members {
+        if member.program == Some(Implementation::Etcdd) {
+            let release = member.release.as_deref().unwrap_or("0.1.2 or earlier");
+            groups.add(release.to_owned(), member);
+        }
+    }
+    groups.0.into_iter().map(|(release, members)| {
+        let labels: Vec<String> = members.into_iter().map(Member::label).collect();
+        format!("etcdd {release} runs on {}", labels.join(", "))
+    })
+}
+
+fn versions(evidence: &Evidence) -> Option<Finding> {
+    // Several releases of etcdd can report one version of etcd. They are compared only if no
+    // member's metrics are missing, because that member would seem to differ.
+    let has_releases = evidence.now.up().all(|(member, _)| member.program.is_some());
+    let mut groups = Groups::default();
+    for (member, status) in evidence.now.up() {
+        let version = match member.release.as_ref().filter(|_| has_releases) {
+            Some(release) => format!("{} (etcdd {release})", status.version),
+            None => status.version.clone(),
+        };
+        groups.add(version, member);
+    }
     let advice = "finish the upgrade or the downgrade, one member at a time";
     let finding = groups.finding(Check::VersionsDiffer, "the members run different versions")?;
     Some(finding.mend(advice, "etcdctl endpoint status --cluster -w table"))

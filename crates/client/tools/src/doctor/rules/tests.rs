@@ -103,6 +103,23 @@ fn histogram(name: &str, fast: u64, slow: u64) -> String {
 }
 
 #[test]
+fn releases_that_report_one_version_of_etcd_are_told_apart() {
+    let upgrading = |third: Option<Implementation>| {
+        cluster(|members| {
+            members[0].release = Some("0.1.4+abc".to_owned());
+            members[1].release = Some("0.1.4+abc".to_owned());
+            members[2].program = third;
+        })
+    };
+    let facts = judged(upgrading(Some(Implementation::Etcdd))).facts;
+    for fact in ["etcdd 0.1.4+abc runs on m1, m2", "etcdd 0.1.2 or earlier runs on m3"] {
+        assert!(facts.iter().any(|found| found == fact), "{facts:?}");
+    }
+    assert_eq!(found(upgrading(Some(Implementation::Etcdd))), ["versions-differ m3"]);
+    assert_eq!(found(upgrading(None)), NONE);
+}
+
+#[test]
 fn a_healthy_cluster_has_facts_and_no_finding() {
     let report = judged(healthy());
     assert!(report.findings.is_empty() && report.unchecked.is_empty(), "{report:?}");

@@ -1,0 +1,58 @@
+//! Recognizes an `ETCDCTL_API=2` that is left over from an old installation.
+//!
+//! The `etcdctl` of etcd 3.7 only warns about this variable, so scripts for the v3 API run with it.
+//! Scripts for the v2 API need it, and `get` or `member list` can be either. The members decide.
+
+use std::time::Duration;
+
+use client::Error;
+use tokio::runtime::Builder;
+use tools::probe::{V2Support, v2_support};
+
+use crate::call::{new_client, variables};
+use crate::features::V2;
+use crate::flags::Parsed;
+use crate::global::Settings;
+use crate::{command, tree, v2};
+
+/// The default timeout for a connection in the commands of both APIs.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether the arguments are a command of the v3 API, and must run as one.
+pub(crate) fn means_v3(arguments: &[Vec<u8>]) -> bool {
+    let Some(flags) = command::parse(&tree::ROOT, arguments) else { return false };
+    // Each API has its own variables for endpoints and certificates, so both can be tried.
+    let as_v2 = if V2.is_on { v2::support(arguments, TIMEOUT) } else { None };
+    match as_v2 {
+        Some(V2Support::Served) => false,
+        Some(V2Support::Absent) => true,
+        Some(_) => support(&flags) == V2Support::Absent,
+        None => support(&flags) != V2Support::Served,
+    }
+}
+
+/// What the members say that a command of the v3 API would call. The command itself reports
+/// mistakes in its settings.
+fn support(flags: &Parsed) -> V2Support {
+    let settings = Settings::read(flags, variables(), || Ok(String::new()));
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let (Ok(settings), Ok(runtime)) = (settings, runtime) else { return V2Support::Unknown };
+    let settings = Settings { credentials: None, ..settings };
+    // `version` calls no member, so it must not wait for one.
+    if flags.command == ["version"] {
+        return V2Support::Unknown;
+    }
+    let pages = v2_support(&settings.endpoints, settings.tls.as_ref(), TIMEOUT);
+    let mut support = runtime.block_on(pages);
+    // With `--listen-client-http-urls`, a member's other URLs serve only gRPC.
+    if support == V2Support::Unknown
+        && let Ok(client) = new_client(&settings, &runtime)
+        && let Ok(_) | Err(Error::Refused { .. }) =
+            runtime.block_on(client.with_timeout(Some(TIMEOUT)).status())
+    {
+        support = V2Support::Absent;
+    }
+    // The program does not wait for name lookups.
+    runtime.shutdown_background();
+    support
+}

@@ -1,0 +1,23 @@
+//! Runs the examples, which Cargo builds together with the tests.
+
+use std::env;
+use std::process::Command;
+
+use harness::{MemberSetup, PATIENCE, succeed};
+
+fn example(name: &str) -> Command {
+    let test = env::current_exe().expect("a running test has a path");
+    let profile = test.ancestors().nth(2).expect("tests are built in target/<profile>/deps");
+    Command::new(profile.join("examples").join(name))
+}
+
+#[test]
+fn the_client_works_with_the_embedded_member() {
+    let setup = MemberSetup::new("embedded");
+    let member = setup.spawn(&mut example("embed"));
+    member.wait_for_line("the member serves clients", PATIENCE).expect("it starts");
+    let printed = succeed(example("client").arg(&setup.client_url));
+    assert_eq!(printed, "read red\nreplaced: true\nsaw green\n");
+    succeed(Command::new("sh").args(["-c", &format!("kill -INT {}", member.pid())]));
+    assert_eq!(member.end(), Some(0));
+}
