@@ -12,24 +12,19 @@ use harness::installed;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Release {
     /// The release with data format 1.
-    First,
+    V0_1_0,
     /// The release with data format 2.
-    Second,
+    V0_1_1,
+    /// The release with data format 3.
+    V0_1_2,
 }
 
 impl Release {
     fn commit(self) -> &'static str {
         match self {
-            Self::First => "826e2c9",
-            Self::Second => "93cde8e",
-        }
-    }
-
-    /// The variable that names its server.
-    fn variable(self) -> &'static str {
-        match self {
-            Self::First => "ETCDD_FIRST_RELEASE",
-            Self::Second => "ETCDD_SECOND_RELEASE",
+            Self::V0_1_0 => "826e2c9",
+            Self::V0_1_1 => "93cde8e",
+            Self::V0_1_2 => "76e9acc",
         }
     }
 }
@@ -63,13 +58,17 @@ impl Server {
         !String::from_utf8_lossy(&refused.stderr).contains("is not compiled in")
     }
 
-    /// The server of a release. The variable `ETCDD_FIRST_RELEASE` or `ETCDD_SECOND_RELEASE` names
-    /// it. If the variable is not set, the server is built from the history of this repository and
-    /// kept beside the installed tools. If the variable is empty, the result is `None`.
+    /// The server of a release: `COMMIT/etcdd` in the folder that `ETCDD_RELEASES` names. Without
+    /// that file, the server is built from the history of this repository and kept beside the
+    /// installed tools. If the variable is empty, the result is `None`.
     pub fn of_release(release: Release) -> Option<Self> {
+        let folder = env::var_os("ETCDD_RELEASES");
+        if folder.as_ref().is_some_and(|folder| folder.is_empty()) {
+            return None;
+        }
+        let given = folder.map(|folder| Path::new(&folder).join(release.commit()).join("etcdd"));
         let built = || Tools::installed().release(release.commit());
-        let path = env::var_os(release.variable()).map_or_else(built, PathBuf::from);
-        (!path.as_os_str().is_empty()).then(|| Self::at(path))
+        Some(Self::at(given.filter(|path| path.exists()).unwrap_or_else(built)))
     }
 
     /// The server with this path. Runs it with `--version`.

@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: builds the programs in the release profile and runs benchmarks. Most of
+//! `cargo xtask bench`: builds the programs as for packages, and runs benchmarks. Most of
 //! them use the load generator `etcdd-load`.
 //!
 //! - `versus` compares etcdd with etcd. It takes about 25 minutes, about 5 with `--quick`, and
@@ -29,6 +29,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::build::{finish, target, usage};
+use crate::dist::options::PROFILE;
 
 pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     matrix [--quick] …: compare the parts of etcdd; \
@@ -121,11 +122,11 @@ fn with_tools(arguments: &[String]) -> Result<(), String> {
     finish(Command::new(programs.join("etcdd-load")).args(arguments))
 }
 
-/// Builds packages in the release profile, with these additional features. Returns the folder of
-/// the programs.
+/// Builds packages in the profile `optimized`, with these additional features. Returns the folder
+/// of the programs.
 fn build(packages: &[&str], features: &[&str]) -> Result<PathBuf, String> {
-    finish(cargo_build(packages, features).arg("--release"))?;
-    Ok(target()?.join("release"))
+    finish(cargo_build(packages, features).args(["--profile", PROFILE]))?;
+    Ok(target()?.join(PROFILE))
 }
 
 fn cargo_build(packages: &[&str], features: &[&str]) -> Command {

@@ -1,7 +1,9 @@
-//! The folders of the workspace and of Cargo's build products, and functions that run programs.
+//! The folders of the workspace and of Cargo's build products, and functions for files and
+//! programs.
 
 use std::path::{Path, PathBuf};
 use std::process::{self, Command, Stdio};
+use std::{env, fs, io};
 
 use cargo_metadata::{Metadata, MetadataCommand};
 
@@ -45,4 +47,40 @@ pub(crate) fn output(command: &mut Command) -> Result<String, String> {
         Ok(output) => Err(format!("{program}: {}", output.status)),
         Err(error) => Err(format!("{program} cannot be run: {error}")),
     }
+}
+
+/// The Rust compiler that Cargo uses.
+pub(crate) fn rustc() -> Command {
+    Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
+}
+
+/// Copies a file into a folder.
+pub(crate) fn copy(file: &Path, folder: &Path) -> Result<(), String> {
+    let name = file.file_name().ok_or_else(|| format!("{} is not a file", file.display()))?;
+    let copied = fs::copy(file, folder.join(name));
+    copied.map(drop).map_err(|error| failed("copying", file, &error))
+}
+
+/// Creates a folder, or removes its content.
+pub(crate) fn empty(folder: &Path) -> Result<(), String> {
+    if folder.exists() {
+        fs::remove_dir_all(folder).map_err(|error| failed("removing", folder, &error))?;
+    }
+    fs::create_dir_all(folder).map_err(|error| failed("making", folder, &error))
+}
+
+/// Reads a text file.
+pub(crate) fn read(path: &Path) -> Result<String, String> {
+    fs::read_to_string(path).map_err(|error| failed("reading", path, &error))
+}
+
+/// Writes a file, and creates its folder first.
+pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
+    let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+    made.and_then(|()| fs::write(path, text)).map_err(|error| failed("writing", path, &error))
+}
+
+/// The message for a failed operation on a file or folder.
+pub(crate) fn failed(doing: &str, path: &Path, error: &io::Error) -> String {
+    format!("{doing} {}: {error}", path.display())
 }

@@ -12,6 +12,7 @@ use cargo_metadata::{DependencyKind, Package};
 use harness::{MemberSetup, PATIENCE, READY_LINE};
 
 use crate::build::{finish, metadata, target, usage};
+use crate::dist::options::PROFILE;
 
 pub(crate) const DOES: &str =
     "check that the programs compile with each feature alone, and measure and run the smallest";
@@ -75,16 +76,16 @@ fn smallest() -> Result<(), String> {
     let target = target()?.join("smallest");
     for (package, program, features) in SMALLEST {
         let mut command = Command::new(env!("CARGO"));
-        command.args(["build", "--quiet", "--release", "--no-default-features"]);
+        command.args(["build", "--quiet", "--profile", PROFILE, "--no-default-features"]);
         command.args(["--package", package, "--features", features]);
         command.arg("--target-dir").arg(&target);
-        command.env("CARGO_PROFILE_RELEASE_DEBUG", "false");
-        finish(command.env("CARGO_PROFILE_RELEASE_STRIP", "symbols"))?;
-        let file = target.join("release").join(program);
+        command.env("CARGO_PROFILE_OPTIMIZED_DEBUG", "false");
+        finish(command.env("CARGO_PROFILE_OPTIMIZED_STRIP", "symbols"))?;
+        let file = target.join(PROFILE).join(program);
         let size = fs::metadata(&file).map_err(|error| format!("{}: {error}", file.display()))?;
         println!("{program} with {features}: {} KiB without symbols", size.len() >> 10);
     }
-    run_smallest(&target.join("release"))
+    run_smallest(&target.join(PROFILE))
 }
 
 /// Checks that the programs in this folder store a key, and that `etcdctl` names the feature of a

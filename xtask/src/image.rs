@@ -1,9 +1,9 @@
 //! `cargo xtask image`: creates the container image.
 //!
 //! The programs have the names and paths of etcd's image, so this image can replace it without
-//! other changes. The image also contains the shared libraries of the programs, and the certificate
-//! authorities that this machine trusts. The result is a file for `docker load` or `ctr images
-//! import`. Neither program is needed to create it.
+//! other changes. The image also contains the shared libraries of the programs, their licences, and
+//! the certificate authorities that this machine trusts. The result is a file for `docker load` or
+//! `ctr images import`. Neither program is needed to create it.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -12,8 +12,10 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::build::{finish, metadata, output};
-use crate::dist::{Options, PROGRAMS, architecture, failed, platform, reproducible_tar, version};
+use crate::build::{empty, failed, finish, output, read, top, write};
+use crate::dist::options::{Options, VERSION};
+use crate::dist::programs::{PROGRAMS, Programs};
+use crate::dist::{licenses, reproducible_tar, write_checksums};
 
 pub(crate) const DOES: &str = "create the image etcdd:<version of etcd>-<release>, for `docker \
     load`: [--repository=NAME] and the options of dist";
@@ -35,7 +37,7 @@ const FILES: [(&str, &str); 3] = [
 
 /// The certificate authorities for connections to public servers. etcd's image contains them too.
 /// On Debian, the package `ca-certificates` installs them.
-const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+const AUTHORITIES: &str = "etc/ssl/certs/ca-certificates.crt";
 
 /// The default command. As in etcd's image, there is no entry point. So a custom command must begin
 /// with the name of the program.
@@ -74,16 +76,17 @@ fn split_repository(arguments: &[String]) -> Result<(&str, Vec<String>), String>
 pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, String> {
     let programs = options.programs()?;
     let work = options.output.join("image");
-    if work.exists() {
-        fs::remove_dir_all(&work).map_err(|error| failed("removing", &work, &error))?;
-    }
+    empty(&work)?;
     let root = work.join("root");
     fill(&root, &programs)?;
+    let (manual, architecture) = (root.join("usr/share/doc/etcdd"), programs.architecture);
+    write(&manual.join(licenses::FILE), &licenses::text(options, architecture)?)?;
+    write(&manual.join("LICENSE"), &read(&top().join("LICENSE"))?)?;
     let layer = work.join("layer.tar");
     tar(&root, &layer)?;
     let layer_sum = checksum(&layer)?;
     let configuration = json!({
-        "architecture": architecture(),
+        "architecture": architecture.name,
         "config": {
             "Cmd": [COMMAND],
             "Env": [PATH],
@@ -92,7 +95,7 @@ pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, Stri
             "WorkingDir": WORKING_DIRECTORY,
         },
         "created": created()?,
-        "os": std::env::consts::OS,
+        "os": "linux",
         "rootfs": { "diff_ids": [format!("sha256:{layer_sum}")], "type": "layers" },
     });
     let described = work.join("configuration");
@@ -104,8 +107,10 @@ pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, Stri
     let manifest = json!([{ "Config": name, "Layers": ["layer.tar"], "RepoTags": tags }]);
     write(&work.join("manifest.json"), &manifest.to_string())?;
     fs::remove_dir_all(&root).map_err(|error| failed("removing", &root, &error))?;
-    let image = options.output.join(format!("etcdd-v{}-{}-image.tar", version()?, platform()));
+    let image =
+        options.output.join(format!("etcdd-v{VERSION}-linux-{}-image.tar", architecture.name));
     tar(&work, &image)?;
+    write_checksums(&options.output)?;
     Ok(image)
 }
 
@@ -113,7 +118,7 @@ pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, Stri
 /// `etcd`.
 fn tags(repository: &str) -> Result<[String; 3], String> {
     let for_kubeadm = format!("{repository}/etcd:{}", release()?);
-    Ok([tag()?, format!("etcdd:v{}", version()?), for_kubeadm])
+    Ok([tag()?, format!("etcdd:v{VERSION}"), for_kubeadm])
 }
 
 /// The name of the image with its main tag.
@@ -121,17 +126,21 @@ pub(crate) fn tag() -> Result<String, String> {
     Ok(format!("etcdd:{}", release()?))
 }
 
-/// The main tag, which is set in `Cargo.toml`.
+/// The main tag: the version of etcd that the image can replace, and the last part of etcdd's
+/// number. Tools such as kubeadm choose the flags by that version.
 fn release() -> Result<String, String> {
-    let metadata = metadata()?.workspace_metadata;
-    let version = version()?;
-    let tag = metadata["image-tags"][&version].as_str();
-    tag.map(str::to_owned)
-        .ok_or_else(|| format!("Cargo.toml has no image tag for version {version}"))
+    let source = read(&top().join("crates/etcd/proto/src/version.rs"))?;
+    let etcd =
+        source.split_once("ETCD_VERSION: &str = \"").and_then(|(_, rest)| rest.split_once('"'));
+    let (etcd, _) = etcd.ok_or("the crate proto names no version of etcd")?;
+    let number = VERSION.strip_prefix("0.1.");
+    let number =
+        number.ok_or_else(|| format!("{VERSION} could repeat the tag of a release 0.1"))?;
+    Ok(format!("{etcd}-{number}"))
 }
 
 /// Creates the files of the image.
-fn fill(root: &Path, programs: &Path) -> Result<(), String> {
+fn fill(root: &Path, programs: &Programs) -> Result<(), String> {
     for (path, mode) in DIRECTORIES {
         let path = root.join(path);
         fs::create_dir_all(&path).map_err(|error| failed("making", &path, &error))?;
@@ -141,41 +150,28 @@ fn fill(root: &Path, programs: &Path) -> Result<(), String> {
         write(&root.join(path), text)?;
         set_mode(&root.join(path), 0o644)?;
     }
-    copy(Path::new(AUTHORITIES), root, 0o644)?;
+    copy(AUTHORITIES, Path::new("/"), root, 0o644)?;
     let binaries = root.join("usr/local/bin");
     fs::create_dir_all(&binaries).map_err(|error| failed("making", &binaries, &error))?;
     for (_, program) in PROGRAMS {
         let name = if program == "etcdd" { "etcd" } else { program };
-        let (source, target) = (programs.join(program), binaries.join(name));
-        // Removes the line tables, which are most of a program. Function names are kept for
-        // backtraces.
-        finish(Command::new("strip").arg("--strip-debug").arg("-o").arg(&target).arg(&source))?;
+        let target = binaries.join(name);
+        programs.split(program, &target, None)?;
         set_mode(&target, 0o755)?;
-        for library in libraries(&source)? {
-            copy(Path::new(&library), root, 0o755)?;
+        for library in programs.libraries(program)? {
+            copy(&library, &programs.architecture.root(), root, 0o755)?;
         }
     }
     Ok(())
 }
 
-/// Copies a file of this machine to the same path in the image.
-fn copy(file: &Path, root: &Path, mode: u32) -> Result<(), String> {
-    let target = root.join(file.strip_prefix("/").unwrap_or(file));
+/// Copies a file below `from` to the same path below the root of the image.
+fn copy(path: &str, from: &Path, root: &Path, mode: u32) -> Result<(), String> {
+    let (file, target) = (from.join(path), root.join(path));
     let folder = target.parent().unwrap_or(root);
     fs::create_dir_all(folder).map_err(|error| failed("making", folder, &error))?;
-    fs::copy(file, &target).map_err(|error| failed("copying", file, &error))?;
+    fs::copy(&file, &target).map_err(|error| failed("copying", &file, &error))?;
     set_mode(&target, mode)
-}
-
-/// The shared libraries of a program, and the dynamic linker.
-fn libraries(program: &Path) -> Result<Vec<String>, String> {
-    let listed = output(Command::new("ldd").arg(program))?;
-    let paths = listed.lines().filter_map(|line| {
-        // A line is `NAME => PATH (ADDRESS)` or `PATH (ADDRESS)`. The library that the kernel
-        // provides has no path.
-        line.split_whitespace().find(|word| word.starts_with('/')).map(str::to_owned)
-    });
-    Ok(paths.collect())
 }
 
 /// Archives the contents of a folder.
@@ -208,10 +204,6 @@ fn created() -> Result<String, String> {
     Ok(text.trim().to_owned())
 }
 
-fn write(path: &Path, text: &str) -> Result<(), String> {
-    fs::write(path, text).map_err(|error| failed("writing", path, &error))
-}
-
 fn set_mode(path: &Path, mode: u32) -> Result<(), String> {
     let set = fs::set_permissions(path, Permissions::from_mode(mode));
     set.map_err(|error| failed("setting the mode of", path, &error))
@@ -219,15 +211,14 @@ fn set_mode(path: &Path, mode: u32) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::fs;
 
     use super::{release, split_repository, tag, tags};
-    use crate::build::{metadata, top};
+    use crate::build::top;
 
     #[test]
     fn the_image_has_the_name_that_kubeadm_uses() {
-        let release = release().expect("Cargo.toml has a tag for this version");
+        let release = release().expect("this version has a tag");
         let name = |arguments: &[&str]| {
             let arguments: Vec<String> = arguments.iter().map(|&word| word.to_owned()).collect();
             let (repository, others) = split_repository(&arguments)?;
@@ -244,30 +235,15 @@ mod tests {
         assert!(page.expect("the page can be read").contains(&format!("imageTag: {release}\n")));
     }
 
-    /// No two releases have the same tag. The number after etcd's version increases with each
-    /// release.
     #[test]
-    fn each_release_has_a_tag_of_its_own() {
-        let metadata = metadata().expect("cargo metadata succeeds").workspace_metadata;
-        let tags = metadata["image-tags"].as_object().expect("Cargo.toml has image tags");
-        let numbers = tags.values().filter_map(|tag| tag.as_str()?.rsplit_once('-'));
-        let numbers: BTreeSet<u32> = numbers.flat_map(|(_, number)| number.parse()).collect();
-        assert_eq!(numbers.len(), tags.len(), "{tags:?}");
-    }
-
-    #[test]
-    fn the_tag_begins_with_the_version_of_etcd() {
-        let tag = tag().expect("Cargo.toml has a tag for this version");
-        let (version, release) = tag.rsplit_once('-').expect("the release follows the version");
-        assert!(release.parse::<u32>().is_ok_and(|release| release > 0), "{tag}");
-        let version = version.strip_prefix("etcdd:").expect("the name comes first");
-        let source = fs::read_to_string(top().join("crates/etcd/proto/src/version.rs"));
-        let source = source.expect("the file with etcd's version can be read");
-        assert!(source.contains(&format!("ETCD_VERSION: &str = {version:?};")), "{tag}");
-        let compose = fs::read_to_string(top().join("packaging/compose.yaml"));
+    fn the_compose_file_has_the_tag_of_this_release() {
+        let tag = tag().expect("this version has a tag");
         assert!(
-            compose.expect("the compose file can be read").contains(&format!("image: {tag}\n")),
-            "{tag}"
+            tag.starts_with("etcdd:3.7.")
+                && tag.ends_with(concat!("-", env!("CARGO_PKG_VERSION_PATCH")))
         );
+        let compose = fs::read_to_string(top().join("packaging/compose.yaml"));
+        let compose = compose.expect("the compose file can be read");
+        assert!(compose.contains(&format!("image: {tag}\n")), "{tag}");
     }
 }

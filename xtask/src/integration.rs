@@ -2,9 +2,10 @@
 //! programs, starts a Docker engine if there is none, and writes a report.
 //!
 //! `cargo xtask integration migration` runs the long tests of clusters with etcd instead. They need
-//! no containers. Neither does `cargo xtask integration failover`, which kills and freezes leaders.
+//! no containers. Neither does `cargo xtask integration failover`, which kills and freezes leaders,
+//! or `cargo xtask integration arm64`, which runs a member in an emulator.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -13,19 +14,24 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::build::{finish, output, target, top, usage};
-use crate::dist::Options;
+use crate::build::{empty, finish, output, target, top, usage};
+use crate::dist::options::Options;
 use crate::image::{REPOSITORY, image, tag};
+use crate::packages::packages;
 use crate::test::Parts;
 
 pub(crate) const DOES: &str = "test members in containers, with all parts; \
     --quick: only default parts; NAME …: these tests; \
     migration [NAME …]: test clusters with each version of etcd instead; \
-    failover: kill and freeze a hundred leaders instead";
+    failover: kill and freeze a hundred leaders instead; \
+    arm64 [options of dist]: run a member of that architecture beside others instead";
 
-/// The names of the tests of a quick run: the default parts with each transport, and the compose
-/// file.
-const QUICK: [&str; 2] = ["usual", "compose"];
+/// The arguments that select the tests of a quick run: the default parts, the compose files and the
+/// packages.
+const QUICK: [&str; 4] = ["usual", "compose", "packages", "--skip=quic"];
+
+/// The test that compiles the programs in a container. It runs only if it is named.
+const DOCKERFILE: &str = "dockerfile";
 
 /// The number of kills and freezes of `failover`.
 const FAULTS: &str = "100";
@@ -35,26 +41,54 @@ const STARTS_IN: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let names: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let tests: &[&str] = match &names[..] {
-        ["--quick"] => &QUICK,
-        ["failover"] => return failover(),
-        ["migration", names @ ..] => return migration(names),
-        names if names.iter().all(|name| !name.starts_with('-')) => names,
-        _ => usage("integration [--quick | NAME … | migration [NAME …] | failover]"),
-    };
+    match &names[..] {
+        // These are the programs of `cargo xtask test`, so nothing is compiled again after it.
+        ["--quick"] => containers(Parts::InRust, &QUICK),
+        [DOCKERFILE] => containers(Parts::InRust, &[DOCKERFILE]),
+        ["amd64" | "arm64", ..] => platforms(arguments),
+        ["failover"] => failover(),
+        ["migration", names @ ..] => migration(names),
+        names if names.iter().all(|name| !name.starts_with('-')) => {
+            finish(Command::new("integration/setup").arg("compilers"))?;
+            containers(Parts::All, &[names, &["--skip", DOCKERFILE]].concat())
+        }
+        _ => usage("integration [--quick | NAME … | migration [NAME …] | failover | arm64 …]"),
+    }
+}
+
+/// Runs the tests in containers that these arguments select.
+fn containers(parts: Parts, tests: &[&str]) -> Result<(), String> {
     finish(Command::new("integration/setup").arg("containers"))?;
-    finish(Parts::All.cargo("build").args(["--bins", "--test", "containers"]))?;
+    let root = if tests == [DOCKERFILE] { "builder" } else { "debian" };
+    finish(Command::new("packaging/setup").arg(root))?;
+    finish(parts.cargo("build").args(["--bins", "--test", "containers"]))?;
     let target = target()?;
     let folder = target.join("integration");
-    fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let image = image(&Options::of_built(target.join("debug"), folder.clone()), REPOSITORY)?;
+    empty(&folder)?;
+    let options = [("binaries", target.join("debug")), ("output", folder.clone())];
+    let options =
+        Options::read(&options.map(|(name, path)| format!("--{name}={}", path.display())))?;
+    let image = image(&options, REPOSITORY)?;
+    // The second revision is the upgrade of the first.
+    packages(&options, &[1, 2])?;
     let engine = Engine::find(&folder)?;
     finish(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
-    let mut suite = engine.configure(Parts::All.cargo("test"));
-    suite.args(["--test", "containers", "--"]);
+    let mut suite = engine.configure(parts.cargo("test"));
+    suite.args(["--test", "containers", "--"]).env("ETCDD_PACKAGES", &folder);
     // The tests run one after the other, because each of them starts three members.
     suite.args(["--nocapture", "--test-threads=1"]).args(tests).env("ETCDD_IMAGE", tag()?);
     report(&mut suite, &engine, &folder.join("report.md"))
+}
+
+/// Runs the programs of the architecture in the first argument beside those of this machine.
+fn platforms(arguments: &[String]) -> Result<(), String> {
+    let mut arguments = arguments.to_vec();
+    arguments[0].insert_str(0, "--arch=");
+    let programs = Options::read(&arguments)?.programs()?;
+    finish(Parts::InRust.cargo("build").args(["--bins", "--test", "platforms"]))?;
+    let mut suite = Parts::InRust.cargo("test");
+    suite.args(["--test", "platforms"]).env("ETCDD_FOREIGN", &programs.folder);
+    finish(suite.env("ETCDD_EMULATOR", programs.architecture.emulator().join(" ")))
 }
 
 /// Runs the migrations from each version of etcd, and the generated scripts on mixed clusters. The

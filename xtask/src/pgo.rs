@@ -7,12 +7,13 @@
 //! A profile fits only the compiler, the features and the source that it was made with, so none is
 //! kept in the repository.
 
+use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
-use crate::build::{self, finish, output, usage};
-use crate::dist::{Options, PROGRAMS, copy, failed, release_build};
+use crate::build::{self, copy, empty, finish, output, rustc, usage};
+use crate::dist::options::{Options, PROFILE};
+use crate::dist::programs::PROGRAMS;
 
 pub(crate) const DOES: &str = "build the programs, and optimize etcdd with a profile of the usual \
     loads: [--features=PARTS]";
@@ -21,8 +22,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     if arguments.iter().any(|argument| !argument.starts_with("--features=")) {
         usage("pgo [--features=PARTS]");
     }
-    let features = Options::read(arguments)?.features_by_program()?;
-    let (_, server_features) = &features[0];
+    let selection = Options::read(arguments)?.selection()?;
     let compiler = Compiler::find()?;
     // This is checked first, because the builds take long.
     let profdata = compiler.profdata()?;
@@ -35,9 +35,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     empty(&counts)?;
 
     let flags = [format!("-Cprofile-generate={}", counts.display()), "-Cdebuginfo=0".to_owned()];
-    let server = compiler.build_server(server_features, &flags, &counting)?;
-    finish(&mut release_build("etcdd-load", ""))?;
-    let mut train = Command::new(target.join("release/etcdd-load"));
+    let server = compiler.build_server(&selection, &flags, &counting)?;
+    finish(&mut optimized_build(&["--package=etcdd-load".to_owned()]))?;
+    let mut train = Command::new(target.join(PROFILE).join("etcdd-load"));
     finish(
         train
             .env_remove("LLVM_PROFILE_FILE")
@@ -52,12 +52,12 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         // Without it, the linker scatters the functions that run often among the others.
         "-Clink-arg=-Wl,-z,keep-text-section-prefix".to_owned(),
     ];
-    let server = compiler.build_server(server_features, &flags, &optimized)?;
+    let server = compiler.build_server(&selection, &flags, &optimized)?;
     empty(&programs)?;
     copy(&server, &programs)?;
-    for ((package, features), (_, program)) in features.iter().zip(PROGRAMS).skip(1) {
-        finish(&mut release_build(package, features))?;
-        copy(&target.join("release").join(program), &programs)?;
+    for (_, program) in &PROGRAMS[1..] {
+        finish(optimized_build(&selection).args(["--bin", program]))?;
+        copy(&target.join(PROFILE).join(program), &programs)?;
     }
     println!("{}", programs.display());
     Ok(())
@@ -108,38 +108,33 @@ impl Compiler {
     /// the program.
     fn build_server(
         &self,
-        features: &str,
+        selection: &[String],
         flags: &[String],
         folder: &Path,
     ) -> Result<PathBuf, String> {
         let usual = env::var("RUSTFLAGS").unwrap_or_default();
         let flags: Vec<&str> =
             usual.split_whitespace().chain(flags.iter().map(String::as_str)).collect();
-        let mut build = release_build(PROGRAMS[0].0, features);
+        let mut build = optimized_build(selection);
+        build.args(["--bin", PROGRAMS[0].1]);
         // With `--target`, the flags do not apply to build scripts and macros.
         build.args(["--target", &self.host, "--target-dir"]).arg(folder);
         // Unlike `RUSTFLAGS`, this variable allows spaces in paths.
         finish(build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
-        Ok(folder.join(&self.host).join("release").join(PROGRAMS[0].1))
+        Ok(folder.join(&self.host).join(PROFILE).join(PROGRAMS[0].1))
     }
 }
 
-fn rustc() -> Command {
-    Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
+fn optimized_build(selection: &[String]) -> Command {
+    let mut build = Command::new(env!("CARGO"));
+    build.args(["build", "--profile", PROFILE]).args(selection);
+    build
 }
 
 /// The major version in the output of `rustc --version --verbose` or of a tool of LLVM.
 fn llvm_major(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("LLVM version")?;
     Some(rest.trim_start_matches([':', ' ']).split_once('.')?.0)
-}
-
-/// Creates a folder, or removes its content.
-fn empty(folder: &Path) -> Result<(), String> {
-    if folder.exists() {
-        fs::remove_dir_all(folder).map_err(|error| failed("removing", folder, &error))?;
-    }
-    fs::create_dir_all(folder).map_err(|error| failed("making", folder, &error))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `cargo xtask test`: runs all tests. First installs etcd's own programs and the client programs
 //! that the black-box tests need, and builds the servers that they start.
 
-use std::io::{self, Seek, Write};
+use std::io::{self, Read, Seek, Write};
 use std::process::Command;
 use std::{env, iter, thread};
 
@@ -13,11 +13,12 @@ use crate::scratch::Scratch;
 use crate::skips::Skips;
 
 pub(crate) const DOES: &str = "install what the tests need, and run them; \
-    --all-parts: also those of RocksDB, earlier releases and the example";
+    --all-parts: also those of RocksDB, earlier releases and the example; \
+    --no-system-packages: install nothing outside the folder of the tools";
 
-/// The variables that name the servers of earlier releases. If one is not set, the tests build the
-/// server, which takes minutes. If it is empty, they are skipped.
-const OF_RELEASES: [&str; 2] = ["ETCDD_FIRST_RELEASE", "ETCDD_SECOND_RELEASE"];
+/// The variable that names a folder with the servers of earlier releases. The tests build a server
+/// that it lacks, which takes minutes. If it is empty, they are skipped.
+const RELEASES: &str = "ETCDD_RELEASES";
 
 /// The packages that need RocksDB. They are excluded by default, because compiling its C++ code
 /// takes longer than compiling all other code.
@@ -25,9 +26,16 @@ const OF_ROCKSDB: [&str; 4] =
     ["etcdd-backend-rocksdb", "etcdd-parts-bench", "etcdd-raftlog-rocksdb", "etcdd-store-rocksdb"];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
-    let (flags, others) = arguments.iter().partition::<Vec<_>, _>(|word| *word == "--all-parts");
-    let parts = if flags.is_empty() { Parts::InRust } else { Parts::All };
-    all(parts, &others)
+    const FLAGS: [&str; 2] = ["--all-parts", "--no-system-packages"];
+    let (flags, others) =
+        arguments.iter().partition::<Vec<_>, _>(|word| FLAGS.contains(&word.as_str()));
+    let [has_all_parts, declines] = FLAGS.map(|flag| flags.iter().any(|given| *given == flag));
+    let setup = || {
+        let mut setup = Command::new("integration/setup");
+        setup.envs(declines.then_some(("ETCDD_SYSTEM_PACKAGES", "no")));
+        setup
+    };
+    all(if has_all_parts { Parts::All } else { Parts::InRust }, setup, &others)
 }
 
 /// The parts that are tested.
@@ -48,7 +56,7 @@ impl Parts {
         let mut cargo = cargo();
         cargo.args([command, "--workspace"]);
         match self {
-            Self::All => cargo.arg("--features=etcdd-server/parts,etcdd-integration/containers"),
+            Self::All => cargo.arg("--features=etcdd-server/parts"),
             Self::InRust => cargo
                 .arg("--features=etcdd-server/parts-in-rust")
                 .args(OF_ROCKSDB.map(|package| format!("--exclude={package}"))),
@@ -57,13 +65,17 @@ impl Parts {
     }
 }
 
-fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
+fn all(
+    parts: Parts,
+    setup: impl Fn() -> Command + Sync,
+    arguments: &[&String],
+) -> Result<(), String> {
     if parts == Parts::All {
-        finish(Command::new("integration/setup").arg("compilers"))?;
+        finish(setup().arg("compilers"))?;
     }
     // Installing often waits for downloads, so the build runs at the same time.
     let (installed, black_box) = thread::scope(|scope| {
-        let installing = scope.spawn(|| finish(&mut Command::new("integration/setup")));
+        let installing = scope.spawn(|| finish(&mut setup()));
         let built = build_tests(parts.cargo("build").args(["--bins", "--test", BLACK_BOX]));
         (installing.join().expect("installing does not panic"), built)
     });
@@ -80,9 +92,9 @@ fn all(parts: Parts, arguments: &[&String]) -> Result<(), String> {
         // Tests often wait, so a program runs one more at a time than there are processors.
         set_default(&mut command, "RUST_TEST_THREADS", &(processors + 1).to_string());
         if parts == Parts::InRust {
-            OF_RELEASES.iter().for_each(|variable| set_default(&mut command, variable, ""));
+            set_default(&mut command, RELEASES, "");
         }
-        run_and_show(command.args(arguments)).err()
+        run_and_show(command.args(arguments), &skips).err()
     };
     if for_programs.is_none() {
         return run(parts.cargo("test")).map_or(Ok(()), Err);
@@ -160,21 +172,26 @@ const BLACK_BOX: &str = "blackbox";
 const PROGRAMS_AT_ONCE: usize = 2;
 
 /// Runs a command, and shows its output in one piece when it has ended.
-fn run_and_show(command: &mut Command) -> Result<(), String> {
+fn run_and_show(command: &mut Command, skips: &Skips) -> Result<(), String> {
     let folder = command.get_current_dir().and_then(|folder| folder.strip_prefix(top()).ok());
-    let name =
-        format!("{} in {}", command.get_program().display(), folder.unwrap_or(top()).display());
+    let folder = folder.unwrap_or(top()).display().to_string();
+    let name = format!("{} in {folder}", command.get_program().display());
+    // Cargo stops at the first program with a failure, so its output can lack other failures.
+    let may_excuse =
+        command.get_program() != env!("CARGO") && env::var_os("ETCDD_STRICT_SKIPS").is_none();
     let mut run = || -> io::Result<_> {
-        let mut printed = tempfile::tempfile()?;
-        let status = command.stdout(printed.try_clone()?).stderr(printed.try_clone()?).status()?;
-        printed.rewind()?;
-        let mut stdout = io::stdout().lock();
-        writeln!(stdout, "Tests of {name}")?;
-        io::copy(&mut printed, &mut stdout)?;
-        Ok(status)
+        let (mut file, mut printed) = (tempfile::tempfile()?, Vec::new());
+        let status = command.stdout(file.try_clone()?).stderr(file.try_clone()?).status()?;
+        file.rewind()?;
+        file.read_to_end(&mut printed)?;
+        let printed = String::from_utf8_lossy(&printed);
+        let excused =
+            if may_excuse && !status.success() { skips.excuse(&printed, &folder)? } else { None };
+        write!(io::stdout().lock(), "Tests of {name}\n{}", excused.as_deref().unwrap_or(&printed))?;
+        Ok((!status.success() && excused.is_none()).then_some(status))
     };
-    let status = run().map_err(|error| format!("{name} cannot be run: {error}"))?;
-    if status.success() { Ok(()) } else { Err(format!("{name}: {status}")) }
+    let failure = run().map_err(|error| format!("{name} cannot be run: {error}"))?;
+    failure.map_or(Ok(()), |status| Err(format!("{name}: {status}")))
 }
 
 fn cargo() -> Command {

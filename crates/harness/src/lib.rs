@@ -4,21 +4,25 @@
 //! - [`Process`] runs a program and collects its output.
 //! - [`postgres`] starts servers of PostgreSQL, their standbys, and PgBouncer.
 //! - [`eventually`], [`within`] and [`soon`] wait for a condition or an event.
+//! - [`installed`] finds genuine etcd and other programs, and [`help`] reads their commands.
 //! - [`skip()`] reports a test that this machine cannot run.
 //!
 //! This crate depends on no other crate of the workspace, so that every crate can use it in its
 //! tests. The crate `integration` builds clusters and gRPC clients on it.
 
+pub mod help;
 mod member;
 pub mod postgres;
 mod process;
 mod skip;
+mod tools;
 mod wait;
 
 pub use member::{
-    MemberSetup, READY_LINE, client_tls_flags, free_address, installed, member_flags,
-    member_tls_flags, own_host, tools_folder,
+    MemberSetup, READY_LINE, client_tls_flags, free_address, member_flags, member_tls_flags,
+    own_host,
 };
 pub use process::{Process, output, succeed};
 pub use skip::{Missing, skip};
+pub use tools::{UNAVAILABLE, installed, tools_folder};
 pub use wait::{PATIENCE, eventually, soon, until, within};

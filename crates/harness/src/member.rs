@@ -1,6 +1,5 @@
-//! The addresses, the folder and the flags of a member, and the programs of genuine etcd.
+//! The addresses, the folder and the flags of a member.
 
-use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -124,21 +123,4 @@ pub fn free_address() -> String {
 pub fn own_host() -> String {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     format!("127.{}.{middle}.{low}", 64 + high % 64)
-}
-
-/// The folder into which `integration/setup` installs: `ETCDD_TOOLS`, or one in the user's cache.
-pub fn tools_folder() -> PathBuf {
-    let home = || PathBuf::from(env::var_os("HOME").expect("HOME or ETCDD_TOOLS is set"));
-    env::var_os("ETCDD_TOOLS").map_or_else(|| home().join(".cache/etcdd-tools"), PathBuf::from)
-}
-
-/// A path in the [`tools_folder`], such as `etcd-3.5.1/bin/etcd`.
-///
-/// # Panics
-///
-/// If it is not installed.
-pub fn installed(relative: &str) -> PathBuf {
-    let path = tools_folder().join(relative);
-    assert!(path.exists(), "{} is missing: run integration/setup", path.display());
-    path
 }

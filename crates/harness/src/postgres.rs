@@ -12,8 +12,9 @@ use std::{mem, thread};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::member::{free_address, installed, own_host};
+use crate::member::{free_address, own_host};
 use crate::process::{Process, output};
+use crate::tools::installed;
 use crate::wait::{PATIENCE, eventually, until};
 
 /// The user in all URLs.
@@ -396,7 +397,7 @@ fn kill_server(unshare: &mut Process) {
 /// Creates the authority `ca`, and the certificates `server` and `client`, in a folder.
 fn create_certificates(folder: &Path) {
     let create = |name: &str, subject: &str, further: &[&str]| {
-        let mut command = Command::new("openssl");
+        let mut command = Command::new(installed("bin/openssl"));
         command.current_dir(folder).args(["req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt"]);
         command.args(["ec_paramgen_curve:P-256", "-subj", &format!("/CN={subject}")]);
         command.args(["-keyout", &format!("{name}-key.pem"), "-out", &format!("{name}.pem")]);

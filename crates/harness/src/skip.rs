@@ -26,7 +26,7 @@ pub enum Missing {
 impl Missing {
     fn reason(self) -> &'static str {
         match self {
-            Self::Root => "only root can mount a small disk",
+            Self::Root => "only root can mount a small disk: run the tests as root",
             Self::Rocksdb => "the server has no RocksDB: run cargo xtask test --all-parts",
             Self::Release => "earlier releases are not built: run cargo xtask test --all-parts",
             Self::DiskStatistics => "the kernel has no statistics for the disk of /var/tmp",

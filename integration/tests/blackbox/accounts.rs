@@ -107,7 +107,7 @@ fn etcdctl_3_5_gets_the_same_answers() {
 
 #[test]
 fn etcdctl_3_7_gets_the_same_answers() {
-    compare("etcdctl 3.7.3", |cluster| use_etcdctl(cluster, "3.7"));
+    compare("etcdctl 3.7.5", |cluster| use_etcdctl(cluster, "3.7"));
 }
 
 #[test]

@@ -149,7 +149,11 @@ impl Files {
     }
 
     fn openssl(&self, arguments: &[&str]) {
-        succeed(Command::new("openssl").args(arguments).current_dir(self.0.path()));
+        succeed(
+            Command::new(harness::installed("bin/openssl"))
+                .args(arguments)
+                .current_dir(self.0.path()),
+        );
     }
 
     /// Creates `<name>.pem` and its key with `openssl req -x509`. By default this makes a

@@ -79,7 +79,7 @@ fn run_python(python: &Path, script: &str) -> Command {
 }
 
 fn node() -> Command {
-    let mut command = Command::new("node");
+    let mut command = Command::new(installed("bin/node"));
     command.env("NODE_PATH", installed("node/node_modules")).arg(client_file("node/client.js"));
     command
 }

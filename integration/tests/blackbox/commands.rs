@@ -1,11 +1,11 @@
 //! Goes through the help of etcd's programs. Each command must exist in our programs, and must give
 //! the same results with etcdd as with etcd 3.7.
 
-mod help;
 mod session;
 
 use std::env;
 
+use harness::help;
 use integration::{Cluster, Server, Tools};
 
 use session::{Session, Step};

@@ -12,7 +12,7 @@ const CHECKS: [&str; 3] = [
 
 #[test]
 fn compactions_restarts_and_older_members_raise_no_alarm() {
-    let Some(former) = Server::of_release(Release::First) else { return skip(Missing::Release) };
+    let Some(former) = Server::of_release(Release::V0_1_0) else { return skip(Missing::Release) };
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &CHECKS);
     cluster.members[2].replace_program(&former);
     CHECKS.iter().for_each(|flag| cluster.members[2].remove_flags(flag));

@@ -41,8 +41,8 @@ fn a_kill_of_the_leader_over_quic_causes_no_error_at_other_members() {
 }
 
 #[test]
-fn a_failover_beside_the_second_release_applies_nothing_twice() {
-    let Some(former) = Server::of_release(Release::Second) else { return skip(Missing::Release) };
+fn a_failover_beside_release_0_1_1_applies_nothing_twice() {
+    let Some(former) = Server::of_release(Release::V0_1_1) else { return skip(Missing::Release) };
     repeat_if_spoiled(|| fail_over_in_mixed(Cluster::start_of(&former, MEMBERS, &[])));
 }
 

@@ -40,6 +40,7 @@ mod proxy;
 mod quorum;
 mod quota;
 mod recovery;
+mod released;
 mod repair;
 mod replicas;
 mod secured;

@@ -77,15 +77,15 @@ fn an_open_cluster_refuses_what_etcd_cannot_apply() {
 }
 
 #[test]
-fn the_second_release_is_kept_out_of_an_open_cluster() {
-    let Some(former) = Server::of_release(Release::Second) else { return skip(Missing::Release) };
+fn release_0_1_1_is_kept_out_of_an_open_cluster() {
+    let Some(former) = Server::of_release(Release::V0_1_1) else { return skip(Missing::Release) };
     let (mut cluster, _) = start_etcd("3.6", 3, &[]);
     cluster.members[1].restart_as(Server::under_test());
     cluster.terminate(2);
     cluster.members[2].replace_program(&former);
     cluster.members[2].spawn();
     cluster.members[1].wait_for_log(&[r#""level":"error""#, "peer runs another program"]);
-    put(&cluster.members[1], "without the second release");
+    put(&cluster.members[1], "without release 0.1.1");
     let lines = cluster.members[2].process().lines();
     assert!(!lines.iter().any(|line| line.contains(former.ready_line())), "it has joined");
 }

@@ -311,7 +311,7 @@ fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
 
 #[test]
 fn older_members_are_named_as_the_reason() {
-    let Some(former) = Server::of_release(Release::First) else { return skip(Missing::Release) };
+    let Some(former) = Server::of_release(Release::V0_1_0) else { return skip(Missing::Release) };
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[2].replace_program(&former);
     cluster.start_all();
@@ -324,8 +324,8 @@ fn older_members_are_named_as_the_reason() {
 }
 
 #[test]
-fn voters_of_the_second_release_send_a_copy() {
-    let Some(former) = Server::of_release(Release::Second) else { return skip(Missing::Release) };
+fn voters_of_release_0_1_1_send_a_copy() {
+    let Some(former) = Server::of_release(Release::V0_1_1) else { return skip(Missing::Release) };
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[1..].iter_mut().for_each(|member| member.replace_program(&former));
     cluster.start_all();

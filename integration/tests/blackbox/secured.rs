@@ -343,7 +343,7 @@ fn the_gateway_works_over_tls_with_every_protocol() {
     let mut cluster = prepare(&certificates, 1, &["--host-whitelist=other", "--bcrypt-cost=4"]);
     cluster.start_all();
     let all_answer = |expected: &str| {
-        let mut node = Command::new("node");
+        let mut node = Command::new(harness::installed("bin/node"));
         node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/gateway.js"));
         node.arg(&cluster.members[0].client_url).arg(certificates.files.path());
         let output = node.output().expect("Node is installed");

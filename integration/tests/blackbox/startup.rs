@@ -22,6 +22,44 @@ fn run_with(variables: &[(&str, &str)], flags: &[&str]) -> (Option<i32>, String)
 }
 
 #[test]
+fn a_member_and_the_tools_name_their_release_and_commit() {
+    let mut cluster = Cluster::start(1);
+    let (_, version) = run(&["--version"]);
+    let release = version.lines().find_map(|line| line.strip_prefix("Git SHA: etcdd-"));
+    let release = release.expect("the server names its release");
+    // A copy of the source without Git has no commit.
+    let (number, commit) = release.split_once('+').unwrap_or((release, ""));
+    assert_eq!(number, env!("CARGO_PKG_VERSION"));
+    let has_git = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.git")).exists();
+    assert!(!has_git || !commit.is_empty(), "{release}");
+
+    cluster.members[0].wait_for_log(&[&format!(r#""git-sha":"etcdd-{release}""#)]);
+    let (_, metrics) =
+        eventually(PATIENCE, "metrics", || cluster.members[0].client().page("metrics"));
+    let series = format!("etcdd_build_info{{commit=\"{commit}\",release=\"{number}\"}} 1\n");
+    assert!(metrics.contains(&series), "{metrics}");
+
+    let printed = |line: &str| {
+        let output = cluster.own_etcdctl().output(&Vec::from_iter(line.split(' ')), "");
+        [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("it is text"))
+    };
+    let runs = format!("{} runs etcdd {release}\n", cluster.members[0].client_url);
+    for (line, remark) in [
+        ("version", format!("etcdd release: {release}\n").as_str()),
+        ("endpoint status -w table --dial-timeout=1m", &runs),
+        ("endpoint status --release --dial-timeout=1m", &runs),
+        ("endpoint status", ""),
+        ("endpoint status -w json", ""),
+    ] {
+        let [out, err] = printed(line);
+        assert!(!out.is_empty() && !out.contains("etcdd"), "{line}: {out}");
+        assert_eq!(err, remark, "{line}");
+    }
+    let [report, _] = printed("doctor --interval=100ms");
+    assert!(report.contains(&format!("etcdd {release} runs on m0\n")), "{report}");
+}
+
+#[test]
 fn help_and_version_are_printed() {
     let (code, text) = run(&["--version"]);
     assert_eq!(code, Some(0), "{text}");

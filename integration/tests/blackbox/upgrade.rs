@@ -8,13 +8,18 @@ use crate::exchange::has_placeholder;
 const WRITES: u64 = 100;
 
 #[test]
-fn a_cluster_of_the_first_release_is_upgraded_under_load() {
-    upgrade(Release::First);
+fn a_cluster_of_release_0_1_0_is_upgraded_under_load() {
+    upgrade(Release::V0_1_0);
 }
 
 #[test]
-fn a_cluster_of_the_second_release_is_upgraded_under_load() {
-    upgrade(Release::Second);
+fn a_cluster_of_release_0_1_1_is_upgraded_under_load() {
+    upgrade(Release::V0_1_1);
+}
+
+#[test]
+fn a_cluster_of_release_0_1_2_is_upgraded_under_load() {
+    upgrade(Release::V0_1_2);
 }
 
 fn upgrade(release: Release) {
@@ -47,18 +52,28 @@ fn upgrade(release: Release) {
             cluster.members[position].start();
         }
     }
+    // The command level of 0.1.2 is still the newest one.
+    let raises_level = release != Release::V0_1_2;
     for member in &mut cluster.members {
         let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
         eventually(PATIENCE, "the placeholder", is_protected);
-        member.wait_for_log(&["updated command level"]);
+        if raises_level {
+            member.wait_for_log(&["updated command level"]);
+        }
     }
     load.wait_for_more(WRITES);
     let ledger = load.finish();
     cluster.check_only_writes(&ledger);
-    // The old program would skip commands that it does not know, so it must not start any more.
     cluster.terminate(0);
     cluster.members[0].replace_program(&former);
-    cluster.members[0].fail_to_start(&[]);
+    if raises_level {
+        // The old program would skip commands that it does not know, so it must not start.
+        cluster.members[0].fail_to_start(&[]);
+    } else {
+        cluster.members[0].start();
+        cluster.check_same_data();
+        cluster.terminate(0);
+    }
     cluster.members[0].replace_program(present);
     cluster.members[0].start();
     cluster.check_same_data();

@@ -5,11 +5,8 @@ use std::net::TcpListener;
 use std::thread;
 
 use integration::{Client, Etcdctl, PATIENCE, eventually};
-use testcontainers::core::IntoContainerPort;
-use testcontainers::runners::SyncRunner;
-use testcontainers::{Container, GenericImage, ImageExt};
 
-use crate::docker::{Network, attempt, docker, etcdctl, image, log};
+use crate::docker::{Container, Network, attempt, docker, etcdctl, image, log};
 
 /// A cluster of containers. Dropping it removes the containers and networks.
 pub(crate) struct Cluster {
@@ -26,7 +23,7 @@ pub(crate) struct Member {
     pub(crate) name: String,
     /// The URL for clients on this machine.
     pub(crate) url: String,
-    container: Container<GenericImage>,
+    _container: Container,
 }
 
 /// The transport between members.
@@ -95,15 +92,13 @@ impl Cluster {
         ]
         .into();
         command.extend(self.flags.iter().cloned());
-        let container = GenericImage::new(image, tag)
-            .with_container_name(&name)
-            .with_network(&self.clients.0)
-            .with_mapped_port(port, 2379.tcp())
-            .with_cmd(command)
-            .start();
-        let container = container
-            .unwrap_or_else(|error| panic!("the container {name} cannot be started: {error}"));
-        self.members.push(Member { name, url, container });
+        let network = format!("--network={}", self.clients.0);
+        let (published, image) =
+            (format!("--publish=127.0.0.1:{port}:2379"), format!("{image}:{tag}"));
+        let mut arguments = vec![network.as_str(), &published, &image];
+        arguments.extend(command.iter().map(String::as_str));
+        let _container = Container::run(name.clone(), &arguments);
+        self.members.push(Member { name, url, _container });
         self.join(self.members.len() - 1);
     }
 
@@ -133,9 +128,7 @@ impl Cluster {
         let id = eventually(PATIENCE, "a status", || client.status()).member_id;
         let id = format!("{id:x}");
         eventually(PATIENCE, "member remove", || etcdctl.attempt(&["member", "remove", &id]));
-        gone.container
-            .rm()
-            .unwrap_or_else(|error| panic!("the container cannot be removed: {error}"));
+        drop(gone);
         let name = format!("{}-{}", self.prefix, id);
         let peer_urls = format!("--peer-urls={}", self.transport.peer_url(&name));
         // Shortly after a change of its members, a cluster rejects the next one as unhealthy.

@@ -1,7 +1,8 @@
-//! Runs `docker` for everything that the crate `testcontainers` does not support.
+//! Runs `docker`, and removes the containers and networks of a test.
 
 use std::process::Command;
 
+use harness::installed;
 use integration::{Etcdctl, Tools};
 
 /// Runs a `docker` command that may fail. Returns its output.
@@ -40,9 +41,39 @@ pub(crate) fn image() -> (String, String) {
     (name.to_owned(), tag.to_owned())
 }
 
+/// Loads a root file system of `packaging/setup` as an image. Returns the name of the image.
+pub(crate) fn import(root: &str) -> String {
+    let (file, name) = (installed(&format!("{root}/root.tar")), format!("localhost/etcdd-{root}"));
+    let path = "--change=ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+    docker(&["import", path, file.to_str().expect("the path is UTF-8"), &name]);
+    name
+}
+
 /// etcd's own `etcdctl` on this machine.
 pub(crate) fn etcdctl(endpoints: Vec<String>) -> Etcdctl {
     Etcdctl { path: Tools::installed().etcdctl("3.5.1"), endpoints, flags: Vec::new() }
+}
+
+/// A container with this name, which is removed when this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Container(pub(crate) String);
+
+impl Container {
+    /// Starts it. The arguments are options of `docker run`, an image and a command.
+    pub(crate) fn run(name: String, arguments: &[&str]) -> Self {
+        // A container that cannot start exists, too.
+        let container = Self(name);
+        docker(&[&["run", "--detach", "--pull=never", "--name", &container.0], arguments].concat());
+        container
+    }
+}
+
+impl Drop for Container {
+    fn drop(&mut self) {
+        if let Err(error) = attempt(&["rm", "--force", "--volumes", &self.0]) {
+            eprintln!("{error}");
+        }
+    }
 }
 
 /// A network, which is removed when this value is dropped. Its containers must be removed before.

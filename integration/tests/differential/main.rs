@@ -2,7 +2,7 @@
 //! for values that always differ: ids, addresses, terms, sizes and times.
 //!
 //! ```text
-//!   seed ──► Generator ──► Script ──► Session ──► etcd 3.7.3 ──► answers ─┐
+//!   seed ──► Generator ──► Script ──► Session ──► etcd 3.7.5 ──► answers ─┐
 //!            kept scripts ──┘   ├───► Session ──► etcdd ───────► answers ─┼─► equal, or known,
 //!                               └───► Session ──► etcd 3.5.1 ──► answers ─┘   or reported
 //! ```

@@ -12,11 +12,13 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 53] = [
+const CONTENTS: [&str; 59] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
     "README.md",
+    "SECURITY.md",
+    "THIRD-PARTY-LICENSES",
     "benches/KUBERNETES.md",
     "benches/PARTS.md",
     "benches/PROFILE.md",
@@ -59,6 +61,7 @@ const CONTENTS: [&str; 53] = [
     "docs/storage-and-transport.md",
     "docs/testing.md",
     "docs/tls.md",
+    "docs/upgrading.md",
     "docs/v2.md",
     "etcd",
     "etcdctl",
@@ -66,6 +69,9 @@ const CONTENTS: [&str; 53] = [
     "etcdd.conf",
     "etcdd.service",
     "etcdutl",
+    "man/man1/etcdctl.1",
+    "man/man1/etcdd.1",
+    "man/man1/etcdutl.1",
 ];
 
 /// Creates an archive of the programs under test, and unpacks it. Returns the unpacked folder.
@@ -154,16 +160,25 @@ impl Certificates {
 }
 
 #[test]
-fn three_services_from_the_archive_lose_one_and_get_it_back() {
+fn three_services_from_the_archive_lose_one_and_get_it_back_with_and_without_tls() {
     let folder = TempDir::with_prefix("etcdd-packaging-").expect("a temporary folder");
     let programs = unpacked(folder.path());
     let seats = ["a", "b", "c"].map(|name| Seat::new(name, "http"));
     scenario(folder.path(), &programs, &seats, None);
+    with_certificates(&programs);
     succeed(Command::new(programs.join("etcdutl")).arg("version"));
     for program in ["etcdctl", "etcdutl"] {
         let script = programs.join(format!("completions/{program}.bash"));
         succeed(Command::new("bash").arg("-n").arg(script));
     }
+    let read = |name: &str| fs::read_to_string(programs.join(name)).expect("the file is text");
+    assert!(read("man/man1/etcdctl.1").contains(".SS \"etcdctl lease keep-alive\"\n"));
+    for name in ["\naws-lc-sys v", "\npreact: ", "Microsoft Corporation, Daan Leijen"] {
+        assert!(read("THIRD-PARTY-LICENSES").contains(name), "{name}");
+    }
+    let mut check = Command::new("sha256sum");
+    let checked = succeed(check.args(["-c", "SHA256SUMS"]).current_dir(folder.path().join("made")));
+    assert!(checked.lines().count() == 2 && checked.contains("-debug.tar.gz: OK"), "{checked}");
     // Guides for etcd install its programs like this, and their units call `etcd`.
     succeed(
         Command::new("sh").args(["-c", "mkdir ../bin && mv etcd* ../bin"]).current_dir(&programs),
@@ -174,13 +189,11 @@ fn three_services_from_the_archive_lose_one_and_get_it_back() {
 
 /// The same with TLS, as in production: each member has a certificate, and clients without one are
 /// rejected.
-#[test]
-fn services_with_certificates_lose_one_and_get_it_back() {
+fn with_certificates(programs: &Path) {
     let folder = TempDir::with_prefix("etcdd-packaging-").expect("a temporary folder");
-    let programs = unpacked(folder.path());
     let seats = ["a", "b", "c"].map(|name| Seat::new(name, "https"));
     let certificates = Certificates::make(folder.path(), &seats);
-    scenario(folder.path(), &programs, &seats, Some(&certificates));
+    scenario(folder.path(), programs, &seats, Some(&certificates));
 }
 
 /// Runs three members as services. Stops each of them, writes to the others, and checks that it

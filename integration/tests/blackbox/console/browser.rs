@@ -73,7 +73,7 @@ fn run(name: &str, chromium: &Path, start: impl Fn() -> Cluster) {
 fn suite(name: &str, chromium: &Path, cluster: &Cluster) -> Command {
     let script =
         concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/api/console/pages/browser/main.mjs");
-    let mut command = Command::new("node");
+    let mut command = Command::new(installed("bin/node"));
     command
         .args([script, name])
         .env("NODE_PATH", installed("playwright/node_modules"))

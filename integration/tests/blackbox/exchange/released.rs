@@ -1,16 +1,23 @@
-//! The data directories of release 93cde8e open whole. That release wrote these archives:
+//! The data of released versions opens whole. Release 0.1.1 wrote these archives:
 //!
 //! - `format-2-cluster`: three members with users, a lease, a long key and a compaction. Their peer
 //!   URLs are sockets in the current directory. `m2` lacks the last put; the others were killed.
 //! - `format-2-moved`: the directory `m0` of etcd 3.6, and its conversion `m0.etcdd` with later
 //!   writes.
+//!
+//! Release 0.1.2 wrote these, and was then killed:
+//!
+//! - `format-3-member`: one member with a quota, a user's limits, and keys of the v2 API.
+//! - `format-3-open`: an open cluster. `m0` ran etcd 3.6, and `m1` was converted beside it.
+//! - `format-3-journal`: a dump of PostgreSQL, with a checkpoint and later entries.
 
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 use std::time::SystemTime;
 
-use integration::{Cluster, Etcdctl, PATIENCE, eventually, succeed};
+use integration::postgres::Postgres;
+use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, succeed};
 use serde_json::json;
 
 use super::history::AS_ROOT;
@@ -31,16 +38,71 @@ fn check_hash(etcdctl: &Etcdctl, revision: i64, hash: u32) {
     assert_eq!((&found["header"]["revision"], &found["hash"]), (&json!(revision), &json!(hash)));
 }
 
-#[test]
-fn a_cluster_with_users_opens_whole() {
-    let mut cluster = Cluster::prepare(&Programs::ours().server, 3, &[]);
+/// The members of an archive, which have not been started.
+fn unpacked(name: &str, members: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(&Programs::ours().server, members, flags);
     let folder = cluster.path().to_owned();
-    unpack("format-2-cluster", &folder);
+    unpack(name, &folder);
     for member in &mut cluster.members {
         member.peer_url = format!("unix://{}:2380", member.name);
         member.remove_flags("--initial-cluster=");
-        member.run_by(&["env", "-C", folder.to_str().unwrap()]);
+        member.run_by(&["env", "-C", folder.to_str().expect("temporary paths are UTF-8")]);
     }
+    cluster
+}
+
+#[test]
+fn quotas_limits_and_keys_of_the_v2_api_open_whole() {
+    let mut cluster = unpacked("format-3-member", 1, &["--enable-v2"]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl();
+    check_hash(&etcdctl, 4, 881_419_417);
+    let quotas = etcdctl.run(&["quota", "list"]);
+    assert_eq!(quotas, "\"/tenant/\": bytes 24 B of 1.0 MB, keys 2 of 2\n");
+    let refusal = etcdctl.attempt(&["put", "/tenant/c", "x"]).expect_err("the quota is reached");
+    assert!(refusal.contains("quota"), "{refusal}");
+    assert_eq!(etcdctl.run(&["limit", "list"]), "\"ann\": requests per second 100, watchers 5\n");
+    for (path, text) in [
+        ("dir/key", r#""value":"new""#),
+        ("dir/lasting", r#""value":"long","expiration":"2122-"#),
+        ("empty", r#""dir":true"#),
+        ("last", r#""value":"four","modifiedIndex":8"#),
+        ("dir/key?wait=true&waitIndex=1", r#""value":"old""#),
+    ] {
+        let page = cluster.members[0].client().page(&format!("v2/keys/{path}"));
+        assert!(matches!(&page, Ok((200, node)) if node.contains(text)), "{path}: {page:?}");
+    }
+}
+
+#[test]
+fn an_open_cluster_continues_beside_etcd() {
+    let mut cluster = unpacked("format-3-open", 2, &[]);
+    cluster.members[0].replace_program(&Server::at(Tools::installed().etcd("3.6")));
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl();
+    check_hash(&etcdctl.to(&cluster.endpoints()[1..]), 3, 2_769_455_453);
+    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "later", "three"]));
+    cluster.wait_for_same_hashes();
+    let status = eventually(PATIENCE, "the status", || etcdctl.attempt(&["migrate", "status"]));
+    assert!(status.contains("cluster: open for etcd 3.6\n"), "{status}");
+}
+
+#[test]
+fn a_journal_with_a_checkpoint_opens_whole() {
+    let (database, folder) = (Postgres::start(), tempfile::tempdir().expect("a temporary folder"));
+    unpack("format-3-journal", folder.path());
+    database.sql(&fs::read_to_string(folder.path().join("journal.sql")).expect("it is text"));
+    assert_ne!(database.sql("select count(*) from etcdd_pieces").trim(), "0");
+    let cluster = Cluster::start_journaled(&database.url(), 1, &[]);
+    let etcdctl = cluster.etcdctl("3.7");
+    eventually(PATIENCE, "a read", || etcdctl.attempt(&["get", "any"]));
+    check_hash(&etcdctl, 68, 4_203_092_180);
+    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "later", "three"]));
+}
+
+#[test]
+fn a_cluster_with_users_opens_whole() {
+    let mut cluster = unpacked("format-2-cluster", 3, &[]);
     cluster.start_all();
     let by = |user: &str| Etcdctl { flags: vec![user.to_owned()], ..cluster.etcdctl("3.7") };
     for member in &cluster.members {

@@ -5,34 +5,40 @@ use std::path::Path;
 use std::process::Command;
 
 /// All commands without subcommands, such as `get` and `lease grant`.
-pub(super) fn leaves(program: &Path) -> BTreeSet<String> {
+pub fn leaves(program: &Path) -> BTreeSet<String> {
     let (mut leaves, mut open) = (BTreeSet::new(), vec![String::new()]);
     while let Some(command) = open.pop() {
-        let page = output(program, &format!("{command} --help"));
+        let page = page(program, &format!("{command} --help"));
         // Before 3.6, the first page lists all leaves.
         if let Some((_, list)) = page.split_once("\nCOMMANDS:\n") {
             let names = list.lines().map_while(|row| row.split('\t').nth(1));
             return names.map(str::to_owned).collect();
         }
-        let (_, usage) = page.split_once("Usage:\n").expect("each page has a usage");
-        let is_list = |section: &&str| {
-            let heading = section.lines().next().unwrap_or_default();
-            !heading.ends_with("Flags:") && heading != "Examples:"
-        };
-        let rows = usage.split("\n\n").skip(1).filter(is_list).flat_map(str::lines);
-        let names =
-            Vec::from_iter(rows.filter_map(|row| row.strip_prefix("  ")?.split(' ').next()));
-        open.extend(names.iter().map(|name| format!("{command} {name}")));
-        if names.is_empty() {
-            leaves.insert(command.trim().to_owned());
+        assert!(page.contains("Usage:\n"), "{command} has no usage: {page}");
+        let inner = Vec::from_iter(subcommands(&page, &command));
+        if inner.is_empty() {
+            leaves.insert(command);
         }
+        open.extend(inner);
     }
     leaves
 }
 
+/// The commands that the help of a command lists, each after the name of that command.
+pub fn subcommands(page: &str, command: &str) -> impl DoubleEndedIterator<Item = String> {
+    let (_, usage) = page.split_once("Usage:\n").unwrap_or_default();
+    let is_list = |section: &&str| {
+        let heading = section.lines().next().unwrap_or_default();
+        !heading.ends_with("Flags:") && heading != "Examples:"
+    };
+    let rows = usage.split("\n\n").skip(1).filter(is_list).flat_map(str::lines);
+    let names = rows.filter_map(|row| row.strip_prefix("  ")?.split(' ').next());
+    Vec::from_iter(names.map(|name| format!("{command} {name}").trim().to_owned())).into_iter()
+}
+
 /// The flags on a page except `--help`, each with its short name, its type and its default.
-pub(super) fn flags(program: &Path, arguments: &str) -> BTreeSet<String> {
-    let page = output(program, arguments);
+pub fn flags(program: &Path, arguments: &str) -> BTreeSet<String> {
+    let page = page(program, arguments);
     let rows = page.lines().filter_map(|row| row.trim().split_once("   "));
     let rows = rows.filter(|(names, _)| names.starts_with('-') && !names.ends_with("--help"));
     rows.map(|(names, about)| {
@@ -43,7 +49,12 @@ pub(super) fn flags(program: &Path, arguments: &str) -> BTreeSet<String> {
     .collect()
 }
 
-fn output(program: &Path, arguments: &str) -> String {
+/// What a program prints for arguments such as `get --help`.
+///
+/// # Panics
+///
+/// If the program fails.
+pub fn page(program: &Path, arguments: &str) -> String {
     let mut command = Command::new(program);
     let output = command.env_clear().args(arguments.split_whitespace()).output().expect("it runs");
     assert!(output.status.success(), "{command:?}: {output:?}");

@@ -1,0 +1,46 @@
+//! What scripts and monitoring for the last release rely on.
+//!
+//! The files in `released/` record its flags with their defaults, its routes, its metrics, and the
+//! output and the exit codes of etcdd's own commands. The first three may grow. `CONTRIBUTING.md`
+//! says how to record a release.
+
+mod commands;
+mod interfaces;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::{env, fs};
+
+use integration::{PATIENCE, eventually};
+
+fn record_path(name: &str) -> PathBuf {
+    PathBuf::from(format!("{}/tests/blackbox/released/{name}.txt", env!("CARGO_MANIFEST_DIR")))
+}
+
+fn read_record(name: &str) -> String {
+    fs::read_to_string(record_path(name)).expect("the record exists")
+}
+
+fn write_record(name: &str, text: &str) {
+    fs::write(record_path(name), text).expect("the record can be written");
+}
+
+/// Whether the programs under test are a release that replaces the records.
+fn is_recording() -> bool {
+    env::var_os("ETCDD_RECORD").is_some()
+}
+
+/// Waits until `observe` finds each line of a record.
+#[track_caller]
+fn check_lines(name: &str, observe: impl Fn() -> BTreeSet<String>) {
+    if is_recording() {
+        write_record(name, &observe().into_iter().map(|line| line + "\n").collect::<String>());
+    }
+    let record = read_record(name);
+    assert!(!record.is_empty(), "nothing is recorded in {name}");
+    eventually(PATIENCE, "all lines of the last release", || {
+        let present = observe();
+        let lost = Vec::from_iter(record.lines().filter(|line| !present.contains(*line)));
+        lost.is_empty().then_some(()).ok_or(format!("changed or missing:\n{}", lost.join("\n")))
+    });
+}

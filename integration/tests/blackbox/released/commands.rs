@@ -1,0 +1,126 @@
+//! Repeats the session in `commands.txt`, which the last release has recorded.
+//!
+//! A line that begins with a sign is a command, and the lines below are its exit code and its
+//! output. Standard error is for people, and is not compared.
+//!
+//! | sign | what must be equal |
+//! |---|---|
+//! | `$` | the output |
+//! | `~` | the output, except for spaces and for the words that contain digits |
+//! | `+` | the same for the lines without indentation, and the output may have further ones |
+//! | `{` | the paths and the types in the JSON of the output, which may have further ones |
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use integration::{Cluster, PATIENCE, Server, eventually, repeat_if_spoiled};
+use serde_json::Value;
+
+use super::{is_recording, read_record, write_record};
+
+/// The beginning of each line below a command.
+const INDENT: &str = "    ";
+
+#[test]
+fn released_commands_keep_their_output_and_exit_codes() {
+    let record = read_record("commands");
+    let mut steps: Vec<(&str, Vec<&str>)> = Vec::new();
+    for line in record.lines() {
+        match (line.strip_prefix(INDENT), steps.last_mut()) {
+            (Some(printed), Some((_, expected))) => expected.push(printed),
+            _ => steps.push((line, Vec::new())),
+        }
+    }
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
+        // The leader raises the command level shortly after the start.
+        let etcdctl = cluster.own_etcdctl();
+        eventually(PATIENCE, "the level", || etcdctl.attempt(&["quota", "set", "x", "--keys=1"]));
+        let (mut recorded, mut changes) = (String::new(), String::new());
+        for (line, expected) in &steps {
+            let printed = run(&mut cluster, line);
+            let is_kept = match line.starts_with(['+', '{']) {
+                true => expected.iter().all(|one| printed.iter().any(|other| one == other)),
+                false => printed == *expected,
+            };
+            let step =
+                printed.iter().fold(format!("{line}\n"), |all, one| all + INDENT + one + "\n");
+            changes += if is_kept { "" } else { &step };
+            recorded += &step;
+        }
+        if is_recording() {
+            write_record("commands", &recorded);
+        } else {
+            assert!(changes.is_empty(), "these results differ from commands.txt:\n{changes}");
+        }
+    });
+}
+
+/// Runs a line of the record. Returns the lines that belong below it.
+fn run(cluster: &mut Cluster, line: &str) -> Vec<String> {
+    let Some((sign @ ("$" | "~" | "+" | "{"), command)) = line.split_once(' ') else {
+        match line {
+            "stop the member" => drop(cluster.terminate(0)),
+            _ => assert!(line.is_empty() || line.starts_with('#'), "{line} is no command"),
+        }
+        return Vec::new();
+    };
+    let mut words = command.split(' ');
+    let program = words.next().expect("a command has a program");
+    let mut command = Command::new(Server::under_test().beside(program));
+    let url = &cluster.members[0].client_url;
+    command.args(words).current_dir(cluster.path()).env("ETCDCTL_ENDPOINTS", url);
+    let output = harness::output(command.env("ETCDCTL_COMMAND_TIMEOUT", "1m"), "", 2 * PATIENCE);
+    // The test shows this only if it fails.
+    println!("{line}\n{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut lines = vec![output.status.to_string()];
+    match sign {
+        "$" => lines.extend(text.lines().map(str::to_owned)),
+        "{" => {
+            let mut paths = BTreeSet::new();
+            for value in serde_json::Deserializer::from_str(&text).into_iter() {
+                describe(&value.expect("the output is JSON"), "", &mut paths);
+            }
+            lines.extend(paths);
+        }
+        "+" => {
+            // Indented lines are advice. The forecasts of `doctor` depend on the machine.
+            let is_stable = |line: &&str| {
+                !line.starts_with(' ') && !line.contains(" database ") && !line.contains(" disk")
+            };
+            lines.extend(text.lines().filter(is_stable).map(without_numbers));
+        }
+        _ => lines.extend(text.lines().map(without_numbers)),
+    }
+    lines
+}
+
+/// Replaces the words that contain digits, such as sizes, times, IDs and addresses. A long ID of
+/// only letters counts, too. The widths of a table depend on these words, so they are left out.
+fn without_numbers(line: &str) -> String {
+    let is_number = |word: &str| {
+        word.contains(|letter: char| letter.is_ascii_digit())
+            || word.len() > 7 && word.chars().all(|letter| letter.is_ascii_hexdigit())
+    };
+    let words = line.split_whitespace().map(|word| if is_number(word) { "#" } else { word });
+    Vec::from_iter(words).join(" ").replace('─', "")
+}
+
+fn describe(value: &Value, path: &str, paths: &mut BTreeSet<String>) {
+    let kind = match value {
+        Value::Array(items) => {
+            items.iter().for_each(|item| describe(item, &format!("{path}[]"), paths));
+            "array"
+        }
+        Value::Object(fields) => {
+            fields.iter().for_each(|(name, it)| describe(it, &format!("{path}.{name}"), paths));
+            return;
+        }
+        Value::Bool(_) => "boolean",
+        Value::Null => "null",
+        Value::Number(_) => "number",
+        Value::String(_) => "string",
+    };
+    paths.insert(format!("{path}: {kind}"));
+}

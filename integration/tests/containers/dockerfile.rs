@@ -1,0 +1,39 @@
+//! Builds the `Dockerfile` without a network, on images of `debootstrap` with this machine's Rust.
+
+use std::env;
+use std::process::Command;
+
+use integration::{PATIENCE, eventually, succeed};
+
+use crate::docker::{Container, attempt, docker, import};
+
+const BUILDER: &str = "localhost/etcdd-rust";
+const IMAGE: &str = "localhost/etcdd-from-source";
+
+#[test]
+fn the_image_from_source_serves() {
+    let (base, pid) = (import("builder"), std::process::id());
+    let staged = Container::run(format!("etcdd-rust-{pid}"), &[&base, "mkdir", "/root/.cargo"]);
+    docker(&["wait", &staged.0]);
+    let sysroot = succeed(Command::new("rustc").arg("--print=sysroot"));
+    let home = env::var("CARGO_HOME").expect("Cargo runs this test");
+    for (from, to) in [
+        (format!("{}/bin", sysroot.trim()), "/usr/local"),
+        (format!("{}/lib", sysroot.trim()), "/usr/local"),
+        (format!("{home}/registry"), "/root/.cargo"),
+    ] {
+        docker(&["cp", &from, &format!("{}:{to}", staged.0)]);
+    }
+    docker(&["commit", "--change=ENV CARGO_NET_OFFLINE=true", &staged.0, BUILDER]);
+
+    let (builder, base) =
+        (format!("--build-arg=BUILDER={BUILDER}"), format!("--build-arg=BASE={base}"));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    let options = ["--build-arg=PROFILE=dev", "--build-arg=ETCDD_COMMIT=test", "--network=none"];
+    docker(&[&["build", "--tag", IMAGE, &builder, &base], &options[..], &[source]].concat());
+
+    let member = Container::run(format!("etcdd-source-{pid}"), &["--network=none", IMAGE]);
+    eventually(PATIENCE, "a put", || attempt(&["exec", &member.0, "etcdctl", "put", "a", "b"]));
+    assert_eq!(docker(&["exec", &member.0, "etcdctl", "get", "a"]), "a\nb");
+    assert!(docker(&["exec", &member.0, "etcd", "--version"]).contains("+test\n"));
+}

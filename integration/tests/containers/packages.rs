@@ -1,0 +1,81 @@
+//! Installs, upgrades and removes the packages in a Debian that has its own etcd.
+//!
+//! systemd does not run in the container. A script records the calls of `systemctl`, and the test
+//! starts the member as its unit says.
+
+use std::env;
+
+use integration::{PATIENCE, eventually};
+
+use crate::docker::{Container, attempt, docker, import};
+
+/// Lets the scripts of packages find a running systemd.
+const IMITATE_SYSTEMD: &str = r#"mkdir -p /run/systemd/system && touch /calls &&
+    printf '#!/bin/sh\necho "$*" >> /calls\n' > /usr/bin/systemctl && chmod +x /usr/bin/systemctl"#;
+
+const START_UNIT: &str = r#"unit=/usr/lib/systemd/system/etcdd.service
+    setting() { sed -n "s/^$1=-*//p" $unit; }
+    set -a; export "$(setting Environment)"; . "$(setting EnvironmentFile)"
+    user=$(setting User); echo $$ > /pid
+    exec setpriv --reuid=$user --regid=$user --clear-groups "$(setting ExecStart)" 2>> /log"#;
+
+#[test]
+fn the_deb_serves_and_is_upgraded_and_removed_beside_etcd() {
+    check("deb", "dpkg --install /packages/etcdd_*-REVISION_*.deb", "dpkg --purge etcdd");
+}
+
+/// The database of `rpm` does not know Debian's packages, so it cannot check dependencies.
+#[test]
+fn the_rpm_serves_and_is_upgraded_and_removed_beside_etcd() {
+    let install = "rpm --force-debian --upgrade --nodeps /packages/etcdd-*-REVISION.*.rpm";
+    check("rpm", install, "rpm --erase etcdd");
+}
+
+fn check(kind: &str, install: &str, remove: &str) {
+    let folder = env::var("ETCDD_PACKAGES").expect("cargo xtask integration builds the packages");
+    let (volume, image) = (format!("--volume={folder}:/packages:ro"), import("debian"));
+    let name = format!("etcdd-{kind}-{}", std::process::id());
+    let arguments = ["--init", "--network=none", &volume, &image, "sleep", "infinity"];
+    let container = Container::run(name, &arguments);
+    let shell = |script: &str| docker(&["exec", &container.0, "bash", "-ec", script]);
+    let insist = |script: &str| {
+        eventually(PATIENCE, script, || attempt(&["exec", &container.0, "bash", "-ec", script]))
+    };
+    let start = || docker(&["exec", "--detach", &container.0, "bash", "-c", START_UNIT]);
+    let stop = || insist("kill $(cat /pid) || exit 0; exit 1");
+    shell(IMITATE_SYSTEMD);
+    shell("cd /packages && sha256sum --check --quiet SHA256SUMS");
+
+    shell(&install.replace("REVISION", "1"));
+    // Debian's etcd has `etcdctl`, and no `etcdutl`.
+    assert!(shell("etcdctl version").starts_with("etcdctl version: 3.4."));
+    assert!(shell("etcdutl version").starts_with("etcdutl version: 3.7."));
+    for name in ["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"] {
+        shell(&format!("grep -q '^.SS ' /usr/share/man/man1/{name}.1"));
+    }
+    let complete = "source /usr/share/bash-completion/completions/etcdd-etcdctl
+        COMP_WORDS=(etcdd-etcdctl doct) COMP_CWORD=1
+        _etcdd-etcdctl etcdd-etcdctl; echo $COMPREPLY";
+    assert_eq!(shell(complete), "doctor");
+    shell("sed -i s/=default/=edited/ /etc/etcdd/etcdd.conf");
+    start();
+    insist("etcdctl put key kept");
+    let pid = shell("cat /pid");
+
+    shell(&install.replace("REVISION", "2"));
+    assert_eq!(shell(&format!("kill -0 {pid} && etcdd-etcdctl get key")), "key\nkept");
+    assert_eq!(shell("sort -u /calls"), "daemon-reload");
+    stop();
+    start();
+    assert_eq!(insist("etcdd-etcdctl get key"), "key\nkept");
+    assert!(shell("etcdd-etcdctl member list").contains(", edited, "));
+    stop();
+
+    shell(remove);
+    assert_eq!(shell("tail -n 1 /calls"), "disable --now etcdd.service");
+    assert_eq!(shell("find /usr -name '*etcdd*' -o -name '*etcdutl*' -type l"), "");
+    assert_eq!(shell("stat -c '%U %a' /var/lib/etcdd"), "etcdd 700");
+    shell("etcd --version && etcdctl version");
+    shell(&install.replace("REVISION", "2"));
+    assert_eq!(shell("etcdd-etcdctl --data-dir=/var/lib/etcdd get key"), "key\nkept");
+}

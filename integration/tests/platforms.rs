@@ -1,0 +1,78 @@
+//! A member of another architecture beside members of this machine's.
+//!
+//! `ETCDD_FOREIGN` is the folder of its programs, and `ETCDD_EMULATOR` the command that runs them.
+//! `cargo xtask integration arm64` sets both.
+
+use std::env;
+use std::path::PathBuf;
+
+use integration::{Cluster, Consistency, Etcdctl, Load, Member, PATIENCE, Server, eventually};
+
+/// More writes than the log keeps, so that a member which has missed them needs a snapshot.
+const WRITES: u64 = 200;
+
+/// The timers leave time for the emulator.
+const FLAGS: [&str; 4] = [
+    "--election-timeout=5000",
+    "--heartbeat-interval=500",
+    "--snapshot-catchup-entries=10",
+    "--snapshot-count=20",
+];
+
+fn variable(name: &str) -> String {
+    env::var(name)
+        .unwrap_or_else(|_| panic!("{name} is not set: run cargo xtask integration arm64"))
+}
+
+/// Lets a member run the other architecture from its next start on.
+fn make_foreign(member: &mut Member) {
+    let path = PathBuf::from(variable("ETCDD_FOREIGN")).join("etcdd");
+    member.replace_program(&Server { path, ..Server::under_test().clone() });
+    member.run_by(&Vec::from_iter(variable("ETCDD_EMULATOR").split_whitespace()));
+}
+
+fn make_native(member: &mut Member) {
+    member.replace_program(Server::under_test());
+    member.run_by(&[]);
+}
+
+#[test]
+fn both_architectures_exchange_writes_snapshots_and_directories() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &FLAGS);
+    make_foreign(&mut cluster.members[2]);
+    cluster.start_all();
+    let load = Load::start("load", cluster.endpoints(), 4);
+    for (sender, receiver) in [(0, 2), (2, 0)] {
+        cluster.make_leader(sender);
+        cluster.members[receiver].kill();
+        load.wait_for_more(WRITES);
+        cluster.members[receiver].start();
+        cluster.members[receiver].wait_for_log(&["\"applied snapshot\""]);
+        cluster.check_same_data_so_far();
+    }
+    let ledger = load.finish();
+    cluster.check_same_data();
+
+    // A snapshot file of the other architecture has the hash of the cluster.
+    let (etcdctl, file) = (cluster.own_etcdctl().patient(), cluster.path().join("saved.db"));
+    let file = file.to_str().expect("temporary paths are UTF-8");
+    etcdctl.to(&cluster.endpoints()[2..]).run(&["snapshot", "save", file]);
+    let hash =
+        |etcdctl: &Etcdctl| etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].clone();
+    let before = hash(&etcdctl);
+    let mut etcdutl = std::process::Command::new(Server::under_test().beside("etcdutl"));
+    let hashed = integration::succeed(etcdutl.args(["hashkv", file]));
+    assert!(hashed.starts_with(&format!("{before}, ")), "{hashed} instead of {before}");
+
+    // The two members that start have only directories of the other architecture.
+    cluster.members.iter_mut().for_each(Member::kill);
+    make_foreign(&mut cluster.members[0]);
+    make_native(&mut cluster.members[2]);
+    cluster.start_these(&[0, 2]);
+    for position in [0, 2] {
+        let mut client = cluster.members[position].client();
+        eventually(PATIENCE, "a read", || client.get("any", Consistency::Linearizable));
+        ledger.check_alone("load", &mut client, Consistency::Serializable);
+        assert_eq!(hash(&etcdctl.to(&cluster.endpoints()[position..=position])), before);
+    }
+}

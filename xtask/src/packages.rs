@@ -1,0 +1,123 @@
+//! `cargo xtask packages`: creates a `.deb` and an `.rpm` with nFPM.
+//!
+//! A distribution's etcd owns `/usr/bin/etcdctl`, its manual page and its completions, and the way
+//! back to etcd needs that package. So the files with etcd's names are below `/usr/lib/etcdd`, and
+//! the usual folders have them with the prefix `etcdd-`. `packaging/scripts` has the rest.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::build::{empty, failed, finish, read, top, write};
+use crate::dist::options::{Options, VERSION};
+use crate::dist::programs::{PROGRAMS, Programs};
+use crate::dist::{commit_time, copy_manual, licenses, manuals, write_checksums};
+
+pub(crate) const DOES: &str = "create a .deb and an .rpm: [--revision=N] and the options of dist";
+
+/// The folder of the files with etcd's names. It has the layout of `/usr/local`.
+const PRIVATE: &str = "lib/etcdd";
+
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    let (revisions, others): (Vec<String>, Vec<String>) =
+        arguments.iter().cloned().partition(|argument| argument.starts_with("--revision="));
+    let revision = revisions.last().map_or("1", |flag| &flag["--revision=".len()..]);
+    let revision = revision.parse().map_err(|_| format!("--revision={revision} is no number"))?;
+    packages(&Options::read(&others)?, &[revision])
+}
+
+/// Creates both kinds of packages for each revision. A revision counts the packages of one release.
+pub(crate) fn packages(options: &Options, revisions: &[u32]) -> Result<(), String> {
+    finish(Command::new("packaging/setup").arg("nfpm"))?;
+    let (programs, work) = (options.programs()?, options.output.join("packages"));
+    empty(&work)?;
+    fill(&work.join("usr"), options, &programs)?;
+    let file = work.join("nfpm.json");
+    for revision in revisions {
+        write(&file, &description(&work, &programs, *revision)?.to_string())?;
+        for kind in ["deb", "rpm"] {
+            let mut nfpm = Command::new(harness::tools_folder().join("nfpm/nfpm"));
+            nfpm.env("SOURCE_DATE_EPOCH", commit_time()?).args(["package", "--packager", kind]);
+            finish(nfpm.arg("--config").arg(&file).arg("--target").arg(&options.output))?;
+        }
+    }
+    fs::remove_dir_all(&work).map_err(|error| failed("removing", &work, &error))?;
+    write_checksums(&options.output)
+}
+
+/// Creates the files below `/usr`.
+fn fill(usr: &Path, options: &Options, programs: &Programs) -> Result<(), String> {
+    let private = usr.join(PRIVATE);
+    empty(&private.join("bin"))?;
+    empty(&usr.join("bin"))?;
+    for (_, program) in PROGRAMS {
+        let prefixed = if program == "etcdd" { program.into() } else { format!("etcdd-{program}") };
+        programs.split(program, &private.join("bin").join(program), None)?;
+        let link = usr.join("bin").join(&prefixed);
+        let linked = symlink(format!("../{PRIVATE}/bin/{program}"), &link);
+        linked.map_err(|error| failed("making", &link, &error))?;
+        let (page, scripts) =
+            (manuals::manual_page(programs, program)?, manuals::completions(programs, program)?);
+        for (root, name) in [(usr, prefixed.as_str()), (&private, program)] {
+            write(&root.join(format!("share/man/man1/{name}.1")), &page)?;
+            for (shell, script) in &scripts {
+                let Some(path) = completion_path(shell, name, root == usr) else { continue };
+                write(&root.join(path), &script.replace(program, name))?;
+            }
+        }
+    }
+    let unit = read(&top().join("packaging/etcdd.service"))?;
+    write(&usr.join("lib/systemd/system/etcdd.service"), &unit.replace("/usr/local/", "/usr/"))?;
+    let manual = usr.join("share/doc/etcdd");
+    write(&manual.join(licenses::FILE), &licenses::text(options, programs.architecture)?)?;
+    copy_manual(&manual)
+}
+
+/// Where a shell looks for the completions of a program, below `/usr` or `/usr/local`.
+fn completion_path(shell: &str, name: &str, is_in_usr: bool) -> Option<String> {
+    match shell {
+        "bash" => Some(format!("share/bash-completion/completions/{name}")),
+        "fish" => Some(format!("share/fish/vendor_completions.d/{name}.fish")),
+        "zsh" if is_in_usr => Some(format!("share/zsh/vendor-completions/_{name}")),
+        "zsh" => Some(format!("share/zsh/site-functions/_{name}")),
+        _ => None,
+    }
+}
+
+/// The configuration of nFPM.
+fn description(work: &Path, programs: &Programs, revision: u32) -> Result<Value, String> {
+    let script = |name: &str| format!("packaging/scripts/{name}");
+    let configuration = |name: &str, folder: &str, mode: u32| {
+        let (source, path) = (format!("packaging/{name}"), format!("{folder}/etcdd.conf"));
+        json!({"src": source, "dst": path, "type": "config|noreplace", "file_info": {"mode": mode}})
+    };
+    let glibc = programs.glibc()?;
+    Ok(json!({
+        "name": "etcdd",
+        "version": VERSION,
+        "release": revision.to_string(),
+        "arch": programs.architecture.name,
+        "section": "database",
+        "maintainer": "The etcdd authors",
+        "description": "A distributed key-value store that speaks etcd's API",
+        "license": env!("CARGO_PKG_LICENSE"),
+        "umask": 0o022,
+        "contents": [
+            {"src": work.join("usr"), "dst": "/usr", "type": "tree"},
+            // It can contain the password of a journal. systemd reads it as root.
+            configuration("etcdd.conf", "/etc/etcdd", 0o640),
+            configuration("needrestart.conf", "/etc/needrestart/conf.d", 0o644),
+        ],
+        "scripts": {
+            "postinstall": script("after-install"),
+            "preremove": script("before-remove"),
+        },
+        "overrides": {
+            "deb": {"depends": [format!("libc6 (>= 2.{glibc})"), "passwd"]},
+            "rpm": {"depends": [format!("glibc >= 2.{glibc}"), "/usr/sbin/useradd"]},
+        },
+    }))
+}
