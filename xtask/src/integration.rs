@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::build::{empty, finish, output, target, top, usage};
 use crate::dist::options::Options;
 use crate::image::{REPOSITORY, image, tag};
-use crate::packages::packages;
+use crate::packages;
 use crate::test::Parts;
 
 pub(crate) const DOES: &str = "test members in containers, with all parts; \
@@ -69,8 +69,7 @@ fn containers(parts: Parts, tests: &[&str]) -> Result<(), String> {
     let options =
         Options::read(&options.map(|(name, path)| format!("--{name}={}", path.display())))?;
     let image = image(&options, REPOSITORY)?;
-    // The second revision is the upgrade of the first.
-    packages(&options, &[1, 2])?;
+    packages::for_tests(&options)?;
     let engine = Engine::find(&folder)?;
     finish(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
     let mut suite = engine.configure(parts.cargo("test"));

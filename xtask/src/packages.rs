@@ -26,19 +26,29 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         arguments.iter().cloned().partition(|argument| argument.starts_with("--revision="));
     let revision = revisions.last().map_or("1", |flag| &flag["--revision=".len()..]);
     let revision = revision.parse().map_err(|_| format!("--revision={revision} is no number"))?;
-    packages(&Options::read(&others)?, &[revision])
+    packages(&Options::read(&others)?, &[revision], json!({}))
+}
+
+/// Creates packages for tests: a first revision, and a second one as its upgrade. They are hardly
+/// compressed, because that would take minutes for programs without optimization.
+pub(crate) fn for_tests(options: &Options) -> Result<(), String> {
+    packages(options, &[1, 2], json!({"deb": "none", "rpm": "gzip:1"}))
 }
 
 /// Creates both kinds of packages for each revision. A revision counts the packages of one release.
-pub(crate) fn packages(options: &Options, revisions: &[u32]) -> Result<(), String> {
+/// `compression` has a method for each kind that does not use the default.
+fn packages(options: &Options, revisions: &[u32], compression: Value) -> Result<(), String> {
     finish(Command::new("packaging/setup").arg("nfpm"))?;
     let (programs, work) = (options.programs()?, options.output.join("packages"));
     empty(&work)?;
     fill(&work.join("usr"), options, &programs)?;
     let file = work.join("nfpm.json");
     for revision in revisions {
-        write(&file, &description(&work, &programs, *revision)?.to_string())?;
+        let mut description = description(&work, &programs, *revision)?;
         for kind in ["deb", "rpm"] {
+            description[kind] =
+                json!({"compression": compression[kind].as_str().unwrap_or("gzip")});
+            write(&file, &description.to_string())?;
             let mut nfpm = Command::new(harness::tools_folder().join("nfpm/nfpm"));
             nfpm.env("SOURCE_DATE_EPOCH", commit_time()?).args(["package", "--packager", kind]);
             finish(nfpm.arg("--config").arg(&file).arg("--target").arg(&options.output))?;
