@@ -196,7 +196,9 @@ fn take_variables(
             continue;
         }
         let Some(flag) = FLAGS.iter().find(|flag| variable(flag) == name) else {
-            let variable = format!("{name}={value}");
+            // The commands of the v2 API take `name:password` from this variable.
+            let user = value.split_once(':').filter(|_| name == "ETCDCTL_USERNAME");
+            let variable = format!("{name}={}", user.map_or(&*value, |(user, _)| user));
             remarks.push(logged("warn", "unrecognized environment variable", &variable));
             continue;
         };

@@ -15,16 +15,28 @@ use crate::flags::Parsed;
 use crate::global::Settings;
 use crate::{command, tree, v2};
 
-/// The default timeout for a connection in the commands of both APIs.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// The default timeout of a command in both APIs.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The commands of the v3 API that call no member, so that they must not wait for one.
+const LOCAL: [&str; 3] = ["completion", "options", "version"];
 
 /// Whether the arguments are a command of the v3 API, and must run as one.
 pub(crate) fn means_v3(arguments: &[Vec<u8>]) -> bool {
+    // The help is that of the command that would run.
+    let arguments = match arguments {
+        [first, rest @ ..] if first == b"help" => rest,
+        [rest @ .., last] if last == b"--help" || last == b"-h" => rest,
+        all => all,
+    };
     let Some(flags) = command::parse(&tree::ROOT, arguments) else { return false };
+    if LOCAL.iter().any(|name| flags.command == [*name]) {
+        return true;
+    }
     // Each API has its own variables for endpoints and certificates, so both can be tried.
     let as_v2 = if V2.is_on { v2::support(arguments, TIMEOUT) } else { None };
     match as_v2 {
-        Some(V2Support::Served) => false,
+        Some(V2Support::Served | V2Support::Silent) => false,
         Some(V2Support::Absent) => true,
         Some(_) => support(&flags) == V2Support::Absent,
         None => support(&flags) != V2Support::Served,
@@ -38,10 +50,6 @@ fn support(flags: &Parsed) -> V2Support {
     let runtime = Builder::new_current_thread().enable_all().build();
     let (Ok(settings), Ok(runtime)) = (settings, runtime) else { return V2Support::Unknown };
     let settings = Settings { credentials: None, ..settings };
-    // `version` calls no member, so it must not wait for one.
-    if flags.command == ["version"] {
-        return V2Support::Unknown;
-    }
     let pages = v2_support(&settings.endpoints, settings.tls.as_ref(), TIMEOUT);
     let mut support = runtime.block_on(pages);
     // With `--listen-client-http-urls`, a member's other URLs serve only gRPC.

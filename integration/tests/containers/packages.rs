@@ -76,6 +76,8 @@ fn check(kind: &str, install: &str, remove: &str) {
     assert_eq!(shell("find /usr -name '*etcdd*' -o -name '*etcdutl*' -type l"), "");
     assert_eq!(shell("stat -c '%U %a' /var/lib/etcdd"), "etcdd 700");
     shell("etcd --version && etcdctl version");
+    shell("ln -s /not/mounted /usr/local/bin/etcdutl");
     shell(&install.replace("REVISION", "2"));
+    assert_eq!(shell("readlink /usr/local/bin/etcdutl"), "/not/mounted");
     assert_eq!(shell("etcdd-etcdctl --data-dir=/var/lib/etcdd get key"), "key\nkept");
 }

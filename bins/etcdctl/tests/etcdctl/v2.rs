@@ -258,7 +258,7 @@ fn with_leftover(setup: &MemberSetup, line: &str) -> (Option<i32>, String, Strin
     let mut command = Command::new(OURS);
     command.env("ETCDCTL_API", "2").env("ETCDCTL_COMMAND_TIMEOUT", "1m");
     command.env("ETCDCTL_ENDPOINTS", setup.client_url.trim_start_matches("http://"));
-    command.args(line.split(' '));
+    command.env("ETCDCTL_USERNAME", "root:hidden").args(line.split(' '));
     outcome(command, "")
 }
 
@@ -278,6 +278,10 @@ fn a_leftover_variable_is_ignored_at_a_member_without_the_v2_api() {
             let (code, out, err) = with_leftover(&setup, line);
             assert!(code == Some(0) && out.contains(printed), "{flag}: {line}: {out}{err}");
             assert!(err.contains("unrecognized environment variable"), "{flag}: {line}: {err}");
+            assert!(!err.contains("hidden"), "{err}");
+        }
+        for line in ["put --help", "help get"] {
+            assert!(with_leftover(&setup, line).1.contains(" [options] <key>"), "{flag}: {line}");
         }
         // A command that only the v2 API has must not change anything.
         assert_eq!(with_leftover(&setup, "rm /a/b").0, Some(4));
@@ -293,6 +297,7 @@ fn the_variable_holds_at_a_member_with_the_v2_api() {
     assert_eq!(with_leftover(&setup, "get /a/b"), (Some(0), "one\n".to_owned(), String::new()));
     assert!(with_leftover(&setup, "member list").1.contains(": name=m0 "));
     assert_eq!(with_leftover(&setup, "put /a/b two").0, Some(3));
+    assert_eq!(with_leftover(&setup, "completion bash").0, Some(0));
 }
 
 #[test]

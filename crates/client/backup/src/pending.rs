@@ -139,10 +139,12 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// Shorter writes are passed to the disk when they add up to so many bytes. A disk writes them in
 /// about the time of a sync.
+#[cfg(target_os = "linux")]
 const STEADY_BYTES: u64 = 64 << 10;
 
 /// The last bytes of a download that may stay in the kernel's cache. All earlier ones are on the
 /// disk by then, and would only displace the files of a member.
+#[cfg(target_os = "linux")]
 const CACHED_BYTES: u64 = 2 << 20;
 
 /// A download waits for the disk after so many bytes. Otherwise writes pile up before a slow disk,

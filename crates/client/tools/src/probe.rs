@@ -6,20 +6,27 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper::StatusCode;
 use proto::RELEASE_HEADER;
+use tokio::time::{Instant, timeout_at};
 
 use crate::page;
 
 /// A key of the v2 API that need not exist. A proxy may pass only the paths of keys.
 const V2_PATH: &str = "/v2/keys/_etcdctl";
 
-/// Whether members serve the v2 API. The later variants are the more certain ones.
+/// How long the other endpoints may take after one has answered without the v2 API. A frozen member
+/// delays each command by this time.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Whether members serve the v2 API. A later variant at one endpoint overrides an earlier one.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 #[non_exhaustive]
 pub enum V2Support {
     /// Each endpoint refuses connections.
     Unreachable,
-    /// No endpoint has given an answer that decides it.
+    /// An endpoint does not speak HTTP with these settings, or its answer decides nothing.
     Unknown,
+    /// An endpoint has not answered in time.
+    Silent,
     /// An endpoint lacks the API, and none that answers has it.
     Absent,
     /// An endpoint serves it.
@@ -50,20 +57,40 @@ pub async fn v2_support(
     tls: Option<&tls::Settings>,
     within: Duration,
 ) -> V2Support {
-    let pages = endpoints.iter().map(|endpoint| page::get(endpoint, V2_PATH, tls, within));
+    let pages = endpoints.iter().map(|endpoint| page::get(endpoint, V2_PATH, tls, Duration::MAX));
     let mut pages: FuturesUnordered<_> = pages.collect();
-    let mut support = V2Support::Unreachable;
-    while support != V2Support::Served
-        && let Some(page) = pages.next().await
-    {
-        support = support.max(match page {
-            Ok((_, text)) if text.contains("\"errorCode\"") || text.contains("\"action\"") => {
-                V2Support::Served
+    let (mut support, mut deadline) = (V2Support::Unreachable, Instant::now() + within);
+    loop {
+        support = support.max(match timeout_at(deadline, pages.next()).await {
+            Err(_) => return support.max(V2Support::Silent),
+            Ok(None) => return support,
+            Ok(Some(Ok((_, text))))
+                if text.contains("\"errorCode\"") || text.contains("\"action\"") =>
+            {
+                return V2Support::Served;
             }
-            Ok((StatusCode::NOT_FOUND, _)) => V2Support::Absent,
-            Err(why) if why.contains("connection refused") => V2Support::Unreachable,
-            Ok(_) | Err(_) => V2Support::Unknown,
+            Ok(Some(Ok((StatusCode::NOT_FOUND, _)))) => {
+                deadline = deadline.min(Instant::now() + GRACE);
+                V2Support::Absent
+            }
+            Ok(Some(Err(why))) if why.contains("connection refused") => V2Support::Unreachable,
+            Ok(Some(_)) => V2Support::Unknown,
         });
     }
-    support
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    /// A stalled member may have the API, so it must not count as one that serves only gRPC.
+    #[tokio::test]
+    async fn a_member_that_does_not_answer_is_silent() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
+        let endpoint = listener.local_addr().expect("it is bound").to_string();
+        let support = v2_support(&[endpoint], None, Duration::from_millis(50)).await;
+        assert_eq!(support, V2Support::Silent);
+    }
 }
