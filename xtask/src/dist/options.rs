@@ -76,8 +76,9 @@ impl Options {
             zig_build(self.architecture)?
         };
         // Zig would remove the names of functions together with the debug information.
-        let profile = self.profile.to_uppercase().replace('-', "_");
-        build.env(format!("CARGO_PROFILE_{profile}_STRIP"), "none");
+        build.args(PROGRAMS.map(|(package, _)| {
+            format!("--config=profile.{}.package.{package}.strip=\"none\"", self.profile)
+        }));
         if env::var_os("ETCDD_COMMIT").is_none() {
             build.env("ETCDD_COMMIT", commit()?);
         }
