@@ -155,7 +155,14 @@ impl Programs {
 
 /// Rust's `objcopy` knows all architectures, and that of the machine only its own.
 fn objcopy() -> Result<Command, String> {
-    let libraries = output(rustc().arg("--print=target-libdir"))?;
-    let own = Path::new(libraries.trim()).with_file_name("bin/rust-objcopy");
-    Ok(Command::new(if own.exists() { own } else { "objcopy".into() }))
+    let printed = output(rustc().args(["--print=sysroot", "--print=target-libdir"]))?;
+    let (sysroot, libraries) = printed.trim().split_once('\n').unwrap_or_default();
+    let own = Path::new(libraries).with_file_name("bin/rust-objcopy");
+    if !own.exists() {
+        return Ok(Command::new("objcopy"));
+    }
+    let mut objcopy = Command::new(own);
+    // It does not find the compiler's LLVM by itself.
+    objcopy.env("LD_LIBRARY_PATH", Path::new(sysroot).join("lib"));
+    Ok(objcopy)
 }
