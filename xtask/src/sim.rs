@@ -1,5 +1,5 @@
-//! `cargo xtask sim`: runs the simulator. It is built in the release profile, in which a seed takes
-//! one millisecond instead of ten.
+//! `cargo xtask sim`: runs the simulator. It is built in the release profile, because a seed takes
+//! much longer without optimization.
 
 use std::process::Command;
 
