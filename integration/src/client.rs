@@ -318,6 +318,29 @@ impl Client {
         })
     }
 
+    /// Sends any bytes as the message of a call, and returns those of the first answer.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::put`].
+    pub fn send(&mut self, path: &str, message: &[u8]) -> Result<Vec<u8>, Failure> {
+        self.send_encoded(path, "identity", message)
+    }
+
+    /// Like [`send`](Self::send), for a message that is compressed with this encoding.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::put`].
+    pub fn send_encoded(
+        &mut self,
+        path: &str,
+        encoding: &str,
+        message: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
+        self.call(|channel| crate::raw::send(channel, path, encoding, message))
+    }
+
     /// The current member's hash at a revision, and the compacted revision at which it begins.
     pub(crate) fn hash(&mut self, revision: i64) -> Result<(u32, i64), Failure> {
         let answer = self.call(|channel| async move {

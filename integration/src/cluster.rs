@@ -92,6 +92,14 @@ impl Cluster {
         Self::prepare_each(server, members, flags, |_, member| member.speak_tls())
     }
 
+    /// Starts a cluster of genuine etcd, such as `3.6`.
+    pub fn start_genuine(release: &str, members: usize, flags: &[&str]) -> Self {
+        let etcd = Server::at(Tools::installed().etcd(release));
+        let mut cluster = Self::prepare(&etcd, members, flags);
+        cluster.start_etcd();
+        cluster
+    }
+
     /// Starts members of the server under test on the journal at this URL. The cluster's name is
     /// `test`, unless the flags have another one.
     pub fn start_journaled(url: &str, members: usize, flags: &[&str]) -> Self {

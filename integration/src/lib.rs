@@ -37,6 +37,7 @@ mod etcdctl;
 mod load;
 mod member;
 mod pinned;
+mod raw;
 mod relay;
 mod script;
 mod spoiled;

@@ -20,6 +20,7 @@ pub(crate) mod own;
 pub(crate) mod role;
 pub(crate) mod snapshot;
 pub(crate) mod txn;
+pub(crate) mod upgrade;
 pub(crate) mod user;
 pub(crate) mod watch;
 

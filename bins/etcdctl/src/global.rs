@@ -113,6 +113,36 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// The flags with which another command reaches the same source. They contain no password.
+    pub(crate) fn shown_flags(&self) -> Vec<String> {
+        let mut files = Vec::new();
+        let mut flags = Vec::new();
+        match &self.offline {
+            Some(Offline::Snapshot(path)) => files.push(("snapshot", path)),
+            Some(Offline::Directory { path, wal_dir }) => {
+                files.push(("data-dir", path));
+                files.extend(wal_dir.iter().map(|path| ("wal-dir", path)));
+            }
+            None => flags.push(format!("--endpoints={}", self.endpoints.join(","))),
+        }
+        if let Some(tls) = &self.tls {
+            files.extend(tls.trusted.iter().map(|path| ("cacert", path)));
+            files.extend(
+                tls.own.iter().flat_map(|own| [("cert", &own.certificate), ("key", &own.key)]),
+            );
+            if tls.trusts_any_server {
+                flags.push("--insecure-skip-tls-verify".to_owned());
+            } else if files.is_empty() {
+                flags.push("--insecure-transport=false".to_owned());
+            }
+        }
+        flags.extend(files.into_iter().map(|(name, path)| format!("--{name}={}", path.display())));
+        if let Some(Credentials::User { name, .. }) = &self.credentials {
+            flags.push(format!("--user={name}"));
+        }
+        flags
+    }
+
     /// Reads flags and variables. A variable applies if its flag is not set. Calls `ask` if a
     /// password is needed.
     pub(crate) fn read(

@@ -6,17 +6,18 @@
 
 use std::path::PathBuf;
 
+use backup::{RestorePoint, Store};
 use client::Client;
 use tokio::runtime::Runtime;
 
 use crate::failure::Failure;
-use crate::features::FILES;
+use crate::features::{BACKUP, FILES};
 use crate::flags::{Flag, FlagType, Parsed};
 use crate::signals;
 
 pub(crate) static FLAGS: [Flag; 3] = [
     Flag::new("data-dir", FlagType::String, "read a stopped member's directory, not a cluster"),
-    Flag::new("snapshot", FlagType::String, "read a snapshot file, not a cluster"),
+    Flag::new("snapshot", FlagType::String, "read a snapshot file or a folder of backups"),
     Flag::new("wal-dir", FlagType::String, "directory of the raft log, if not in --data-dir"),
 ];
 
@@ -25,6 +26,9 @@ const SOURCES: [&str; 4] = ["snapshot", "data-dir", "endpoints", "discovery-srv"
 
 /// The commands that had these flags in etcd 3.5, for what `etcdutl` does with a directory.
 const MOVED_TO_ETCDUTL: [&str; 2] = ["defrag", "snapshot"];
+
+/// The TTL that an export shows for a lease that its backup does not know.
+const UNKNOWN_TTL_S: i64 = 60;
 
 /// Keys that are read without a server.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -86,6 +90,13 @@ impl Offline {
         let services = match self {
             Self::Directory { path, wal_dir: None } => files::directory(path)?,
             Self::Directory { path, wal_dir: Some(log) } => files::directory_with_log(path, log)?,
+            Self::Snapshot(path) if path.is_dir() && BACKUP.is_on => {
+                let folder = tempfile::tempdir()?;
+                let (store, file) = (Store::directory(path.clone()), folder.path().join("newest"));
+                let restoring = backup::restore(&store, RestorePoint::Newest, &file, UNKNOWN_TTL_S);
+                runtime.block_on(restoring)?;
+                files::snapshot(&file)?
+            }
             Self::Snapshot(path) => files::snapshot(path)?,
         };
         Ok(Client::over(services).with_timeout(None))

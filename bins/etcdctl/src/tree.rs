@@ -6,7 +6,7 @@ use crate::call::Call;
 use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
     auth, backup, check, concurrency, console, doctor, downgrade, endpoint, kv, lease, limits,
-    maintenance, member, migrate, mirror, own, role, snapshot, txn, user, watch,
+    maintenance, member, migrate, mirror, own, role, snapshot, txn, upgrade, user, watch,
 };
 use crate::features;
 use crate::global::FLAGS;
@@ -179,7 +179,7 @@ static INSPECT: [Command; 6] = [
     .shared(&offline::FLAGS),
 ];
 
-static CLUSTER: [Command; 10] = [
+static CLUSTER: [Command; 11] = [
     Command::group("alarm", "Lists and disarms alarms.", &[("Commands:", &ALARM)]),
     Command::group(
         "backup",
@@ -233,6 +233,11 @@ static CLUSTER: [Command; 10] = [
         maintenance::move_leader,
     ),
     Command::group("snapshot", "Saves the database of a member.", &[("Commands:", &SNAPSHOT)]),
+    Command::group(
+        "upgrade",
+        "Ends the upgrade of a cluster to a newer release of etcdd.",
+        &[("Commands:", &upgrade::COMMANDS)],
+    ),
 ];
 
 static BACKUP: [Command; 5] = [

@@ -31,10 +31,14 @@ fn run_in(group: &'static Command<Parsed>, arguments: &[String]) -> Result<(), F
     let CommandAction::Group([(_, commands)]) = group.does else {
         unreachable!("{} has one list of subcommands", group.name)
     };
-    let named = commands.iter().find(|one| arguments.first().is_some_and(|name| name == one.name));
+    let words: Vec<Vec<u8>> = arguments.iter().map(|word| word.as_bytes().to_vec()).collect();
+    // Flags may precede the name. If they are wrong, the subcommand reports that.
+    let named = commands.iter().find(|one| match Parsed::new(one.flags).read(&words) {
+        Ok(flags) => flags.arguments.first().is_some_and(|name| name == one.name.as_bytes()),
+        Err(_) => arguments.iter().any(|word| word == one.name),
+    });
     let path: Vec<_> = [&PROGRAM, group].into_iter().chain(named).collect();
     let command = named.unwrap_or(group);
-    let words: Vec<Vec<u8>> = arguments.iter().map(|word| word.as_bytes().to_vec()).collect();
     match (Parsed::new(command.flags).read(&words), &command.does) {
         (Ok(flags), CommandAction::Run(run)) => run(&flags),
         (Ok(_) | Err(FlagError::Help), _) => {

@@ -1,11 +1,12 @@
 //! What all commands do with their flags: required values, output formats, and waiting for a lock.
 
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use cmdline::failure::{Exit, Failure};
 use cmdline::flags::Parsed;
-use datadir::{Error, Progress, throttled};
+use datadir::{Error, Progress, return_to_owner, throttled};
 use serde_json::Value;
 
 /// How long to wait before trying again to lock a data directory that is in use. There is no event
@@ -49,7 +50,7 @@ pub(crate) fn require(call: &Parsed, names: &[&str]) -> Result<(), Failure> {
     Err(Failure::new(Exit::Error, format!("required flag(s) {} not set", missing.join(", "))))
 }
 
-/// Repeats an attempt while its directory is in use, until `--timeout`.
+/// Repeats an attempt while its directory is in use, until `--timeout`. Its files keep their owner.
 pub(crate) fn when_unused<T>(
     call: &Parsed,
     mut attempt: impl FnMut() -> Result<T, Error>,
@@ -60,7 +61,12 @@ pub(crate) fn when_unused<T>(
             Err(Error::InUse(_)) if timeout.is_zero() || begin.elapsed() < timeout => {
                 thread::sleep(RETRY_INTERVAL);
             }
-            result => return result,
+            Err(error @ Error::InUse(_)) => return Err(error),
+            result => {
+                let directory = call.has("data-dir").then(|| given(call, "data-dir")).flatten();
+                let returned = directory.map_or(Ok(()), |path| return_to_owner(Path::new(path)));
+                return result.and_then(|value| returned.map(|()| value));
+            }
         }
     }
 }
@@ -82,6 +88,6 @@ pub(crate) fn log(message: &str, fields: &[(&str, &str)]) {
 pub(crate) fn log_values(message: &str, fields: &[(&str, Value)]) {
     let field = |(name, value): &(&str, Value)| format!("\"{name}\": {value}");
     let fields = fields.iter().map(field).collect::<Vec<_>>().join(", ");
-    let (now, caller) = (jiff::Timestamp::now(), std::panic::Location::caller());
-    eprintln!("{now:.0}\tinfo\t{}:{}\t{message}\t{{{fields}}}", caller.file(), caller.line());
+    let (now, caller) = (go::log_time(jiff::Timestamp::now(), 0), std::panic::Location::caller());
+    eprintln!("{now}\tinfo\t{}:{}\t{message}\t{{{fields}}}", caller.file(), caller.line());
 }

@@ -7,9 +7,9 @@ use std::{env, fs, mem};
 
 use prost_build::{Config, Service, ServiceGenerator};
 use protox::prost::Message;
-use protox::prost_reflect::prost_types::FileDescriptorSet;
+use protox::prost_reflect::prost_types::{FileDescriptorProto, FileDescriptorSet};
 
-const FILES: [&str; 16] = [
+const FILES: [&str; 17] = [
     "authpb/auth.proto",
     "etcdserverpb/etcdserver.proto",
     "etcdserverpb/raft_internal.proto",
@@ -27,7 +27,12 @@ const FILES: [&str; 16] = [
     // etcdd's own services come last, so that the methods of etcd keep their numbers.
     "etcdd/inspect/v1/inspect.proto",
     "etcdd/repair/v1/repair.proto",
+    "etcdd/upgrade/v1/upgrade.proto",
 ];
+
+/// The packages whose methods are variants of `OwnMethod`, because `Method` is released and cannot
+/// grow. Their messages can grow, too.
+const GROWING: [&str; 1] = ["etcdd.upgrade.v1"];
 
 /// The files whose messages are also sent as JSON.
 const IN_JSON: [&str; 5] = [
@@ -74,7 +79,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     write_methods(&descriptors)?;
-    Config::new()
+    let mut config = Config::new();
+    for package in GROWING {
+        config.type_attribute(format!(".{package}"), "#[non_exhaustive]");
+    }
+    config
         .btree_map(["."])
         .bytes(["."])
         .skip_debug(SECRET)
@@ -84,10 +93,27 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Writes an enum of all methods, so that the compiler can check that a server handles each.
+/// Writes enums of all methods, so that the compiler can check that a server handles each.
 fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> {
+    let (own, released): (Vec<_>, Vec<_>) =
+        descriptors.file.iter().partition(|file| GROWING.contains(&file.package()));
+    let text = format!(
+        "/// A method of one of etcd's services, or of `Inspect` or `Repair`.\n{}\n\
+         /// A method of one of etcdd's later services.\n#[non_exhaustive]\n{}",
+        methods("Method", "PATHS", &released)?,
+        methods("OwnMethod", "OWN_PATHS", &own)?
+    );
+    Ok(fs::write(Path::new(&env::var("OUT_DIR")?).join("methods.rs"), text)?)
+}
+
+/// The code of an enum with the methods of these files, and of a table with their paths.
+fn methods(
+    enumeration: &str,
+    table: &str,
+    files: &[&FileDescriptorProto],
+) -> Result<String, Box<dyn Error>> {
     let (mut names, mut paths) = (String::new(), String::new());
-    for file in &descriptors.file {
+    for file in files {
         for service in &file.service {
             // `KV` becomes `Kv` in the names of variants.
             let (first, rest) = service.name().split_at(1);
@@ -97,18 +123,15 @@ fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> 
                 let name = format!("{first}{rest}{}", method.name());
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
                 writeln!(names, "    /// `{path}`\n    {name},")?;
-                writeln!(paths, "    (Method::{name}, {path:?}),")?;
+                writeln!(paths, "    ({enumeration}::{name}, {path:?}),")?;
             }
         }
     }
-    let text = format!(
-        "/// A method of one of etcd's services.\n\
-         #[derive(Clone, Copy, Debug, PartialEq, Eq)]\n\
-         pub enum Method {{\n{names}}}\n\n\
-         const PATHS: &[(Method, &str)] = &[\n{paths}];\n"
-    );
-    let path = Path::new(&env::var("OUT_DIR")?).join("methods.rs");
-    Ok(fs::write(path, text)?)
+    Ok(format!(
+        "#[derive(Clone, Copy, Debug, PartialEq, Eq)]\n\
+         pub enum {enumeration} {{\n{names}}}\n\n\
+         const {table}: &[({enumeration}, &str)] = &[\n{paths}];\n"
+    ))
 }
 
 /// Writes the descriptors that a conversion to JSON needs, with the names of the `.proto` files.

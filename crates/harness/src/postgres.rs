@@ -287,6 +287,12 @@ impl Postgres {
         Self { address: free_address(), network: None, process: None, folder, standby: None }
     }
 
+    /// The URL of [`USER`] by the server's Unix socket.
+    pub fn socket_url(&self) -> String {
+        let (folder, port) = (self.folder.path().display(), split(&self.address).1);
+        format!("postgres://{USER}@/?host={folder}&port={port}")
+    }
+
     /// A client program that connects as the superuser, by the socket in the server's folder.
     fn client(&self, name: &str) -> Command {
         let mut command = Command::new(program(name));

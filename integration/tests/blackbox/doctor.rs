@@ -1,11 +1,15 @@
 //! Each finding of `etcdctl doctor` is caused in a running cluster, and a healthy cluster has none.
 
+mod advice;
 mod data;
 mod healthy;
-mod members;
+pub(crate) mod members;
 mod scaled;
 
-use integration::{Etcdctl, PATIENCE, eventually};
+use std::process::Command;
+
+use harness::output;
+use integration::{Etcdctl, PATIENCE, Server, eventually};
 use serde_json::Value;
 
 /// The shortest time between the two samples. A later flag overrides it.
@@ -77,14 +81,32 @@ impl Report {
         assert!(said.contains(text), "no {text:?} in {finding:#}");
     }
 
-    /// Runs the command of a finding, which must consist of calls of `etcdctl`.
+    /// The commands of a finding: its own, and then those between backticks in its advice.
     #[track_caller]
-    fn mend(&self, etcdctl: &Etcdctl, pattern: &str) {
-        let command = self.finding(pattern)["command"].as_str().expect("a command is a text");
+    fn commands(&self, pattern: &str) -> Vec<&str> {
+        let text = |field: &str| self.finding(pattern)[field].as_str().expect("it is a text");
+        [text("command")].into_iter().chain(text("advice").split('`').skip(1).step_by(2)).collect()
+    }
+
+    /// Pastes the first command of a finding that contains this text into a shell.
+    #[track_caller]
+    fn follow(&self, pattern: &str, text: &str) {
+        let command = self.commands(pattern).into_iter().find(|command| command.contains(text));
+        let command = command.unwrap_or_else(|| panic!("no {text} in {:#}", self.finding(pattern)));
         for call in command.split(" && ") {
-            let words: Vec<&str> = call.split_whitespace().collect();
-            assert_eq!(words[0], "etcdctl", "{command}");
-            eventually(PATIENCE, call, || etcdctl.attempt(&words[1..]));
+            eventually(PATIENCE, call, || {
+                let output = output(&mut shell(call), "", PATIENCE);
+                if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+            });
         }
     }
+}
+
+/// A shell that has our `etcdctl` in its path.
+pub(crate) fn shell(line: &str) -> Command {
+    let program = Server::under_test().beside("etcdctl");
+    let folder = program.parent().expect("a program is in a folder").display();
+    let mut command = Command::new("bash");
+    command.args(["-c", line]).env("PATH", format!("{folder}:/usr/bin:/bin"));
+    command
 }

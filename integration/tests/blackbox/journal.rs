@@ -5,6 +5,7 @@
 mod durability;
 mod losses;
 mod members;
+mod networks;
 mod outages;
 mod settings;
 mod tools;

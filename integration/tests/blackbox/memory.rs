@@ -12,7 +12,7 @@ use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 use crate::debug::metric;
 use crate::frames::{Frames, endless_headers, prefixed};
-use crate::gateway::connect;
+use crate::gateway::{call, connect};
 use crate::websockets::Socket;
 
 const MIB: usize = 1 << 20;
@@ -94,6 +94,31 @@ fn messages_of_websockets_and_v2_watches_have_grants() {
     await_grants(true);
     drop((socket, watch));
     await_grants(false);
+}
+
+#[test]
+fn large_ranges_are_served_as_json_and_sorted_within_the_smallest_limit() {
+    let mut cluster = Cluster::start_with(1, &["--memory-limit=256MiB", "--unsafe-no-fsync"]);
+    let (url, mut client) = (cluster.members[0].client_url.clone(), cluster.client());
+    for batch in 0..160 {
+        let put = |number| PutRequest {
+            key: format!("k{batch:03}{number:03}").into(),
+            value: vec![b'v'; 800].into(),
+            ..PutRequest::default()
+        };
+        let success =
+            (0..125).map(|number| RequestOp { request: Some(Request::RequestPut(put(number))) });
+        let txn =
+            TxnRequest { success: success.collect(), ..TxnRequest::default() }.encode_to_vec();
+        eventually(PATIENCE, "a write", || client.send("/etcdserverpb.KV/Txn", &txn));
+    }
+    for order in ["", r#","sort_target":"MOD","sort_order":"DESCEND""#] {
+        let answer =
+            call(&url, "kv/range", &format!(r#"{{"key":"aw==","range_end":"bA=="{order}}}"#));
+        assert_eq!(answer["kvs"].as_array().map(Vec::len), Some(20_000));
+        assert_eq!(answer["count"], "20000");
+    }
+    assert!(peak_bytes(&mut cluster.members[0]) < 256 * MIB);
 }
 
 fn unread_transactions(url: &str) -> Frames {

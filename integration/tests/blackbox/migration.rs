@@ -43,7 +43,7 @@ fn an_outdated_etcd_with_authentication_needs_a_flag() {
 fn keys_of_the_v2_api_move_with_the_members() {
     let (mut cluster, _) = start_etcd("3.5.1", 2, &["--enable-v2"]);
     let member = &mut cluster.members[1];
-    eventually(PATIENCE, "a put of the v2 API", || match put_v2(member) {
+    eventually(PATIENCE, "a put of the v2 API", || match put_v2(member, "a") {
         (200 | 201, _) => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -66,7 +66,7 @@ fn an_open_cluster_refuses_what_etcd_cannot_apply() {
     cluster.members[1].add_flag("--enable-v2".to_owned());
     cluster.members[1].restart_as(Server::under_test());
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
-    let (status, text) = put_v2(&cluster.members[1]);
+    let (status, text) = put_v2(&cluster.members[1], "a");
     assert!(status >= 400 && text.contains(FINISH), "{status}: {text}");
     etcdctl.wait_for_refusal(&["downgrade", "enable", "3.4"], FINISH);
     let error = etcdctl.attempt(&["migrate", "finish"]).expect_err("a member runs etcd");
@@ -129,14 +129,13 @@ fn etcd_joins_a_cluster_that_etcdd_has_founded_only_after_reopen() {
 }
 
 fn start_etcd(release: &str, members: usize, flags: &[&str]) -> (Cluster, Server) {
-    let etcd = Server::at(Tools::installed().etcd(release));
-    let mut cluster = Cluster::prepare(&etcd, members, flags);
-    cluster.start_etcd();
+    let cluster = Cluster::start_genuine(release, members, flags);
+    let etcd = cluster.members[0].server().clone();
     (cluster, etcd)
 }
 
 /// Checks that `migrate check` fails, and reports a problem with this text.
-fn check_problem(etcdctl: &Etcdctl, text: &str) {
+pub(crate) fn check_problem(etcdctl: &Etcdctl, text: &str) {
     let output = etcdctl.output(&["migrate", "check"], "");
     let report = String::from_utf8_lossy(&output.stdout);
     let is_named = report.lines().any(|line| line.starts_with("problem: ") && line.contains(text));
@@ -154,16 +153,17 @@ fn check_refused_move(member: &mut Member, etcd: &Server, text: &str) {
     member.start();
 }
 
-fn put(member: &Member, key: &str) {
+pub(crate) fn put(member: &Member, key: &str) {
     let mut client = member.client();
     eventually(PATIENCE, "a put", || client.put(key, ""));
 }
 
 /// Sets a key of the v2 API. Returns the status and the body of the answer.
-fn put_v2(member: &Member) -> (u16, String) {
+pub(crate) fn put_v2(member: &Member, key: &str) -> (u16, String) {
     let config = Agent::config_builder().http_status_as_error(false).proxy(None);
     let agent = config.timeout_global(Some(PATIENCE)).build().new_agent();
-    let sent = agent.put(format!("{}/v2/keys/a", member.client_url)).send_form([("value", "1")]);
+    let sent =
+        agent.put(format!("{}/v2/keys/{key}", member.client_url)).send_form([("value", "1")]);
     let mut response = sent.expect("the member answers");
     let text = response.body_mut().read_to_string().expect("the answer is text");
     (response.status().as_u16(), text)

@@ -43,6 +43,23 @@ fn a_replica_answers_all_calls_and_an_ordinary_learner_does_not() {
 }
 
 #[test]
+fn a_replica_is_not_promoted_and_members_with_other_limits_of_learners_agree() {
+    let mut cluster =
+        Cluster::prepare(Server::under_test(), 2, &[AT_ONCE, "--auto-promote-learners"]);
+    cluster.members[0].add_flag("--max-learners=2".to_owned());
+    cluster.start_all();
+    cluster.make_leader(0);
+    let (replica, etcdctl) = (add_replica(&mut cluster), cluster.own_etcdctl());
+    let url = format!("--peer-urls=http://{}", integration::free_address());
+    let add = ["member", "add", "second", "--learner", &url];
+    eventually(PATIENCE, "a learner", || etcdctl.to(&cluster.endpoints()[..1]).attempt(&add));
+    for position in [0, 1, replica] {
+        let listed = etcdctl.to(&cluster.endpoints()[position..=position]).run(&["member", "list"]);
+        assert_eq!(listed.matches(", true").count(), 2, "{listed}");
+    }
+}
+
+#[test]
 fn reads_at_a_replica_are_linearizable() {
     for consensus in ["--consensus=raft", "--consensus=raftrs"] {
         // The leader stays in office for a while after it has lost its quorum.

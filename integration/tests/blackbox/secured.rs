@@ -55,6 +55,12 @@ impl Certificates {
         certified.serial
     }
 
+    /// Certifies a member, and returns its flags for clients and for peers.
+    pub(crate) fn of_member(&self, name: &str) -> Vec<String> {
+        self.certify_member(&self.authority, name, name);
+        member_tls_flags(self.files.path(), name)
+    }
+
     /// The flags of an `etcdctl` that uses this certificate.
     pub(crate) fn of_client(&self, name: &str) -> Vec<String> {
         client_tls_flags(self.files.path(), name)
@@ -75,8 +81,7 @@ pub(crate) fn prepare_of(
 ) -> Cluster {
     let mut cluster = Cluster::prepare_secured(server, members, flags);
     for member in &mut cluster.members {
-        certificates.certify_member(&certificates.authority, &member.name, &member.name);
-        for flag in member_tls_flags(certificates.files.path(), &member.name) {
+        for flag in certificates.of_member(&member.name) {
             member.add_flag(flag);
         }
     }

@@ -1,4 +1,4 @@
-//! Upgrades the members of a cluster one after the other, while clients write.
+//! Upgrades the members of a cluster one after the other, and takes that back, while clients write.
 
 use integration::{Cluster, Load, Missing, PATIENCE, Release, Server, eventually, skip};
 
@@ -28,6 +28,7 @@ fn upgrade(release: Release) {
     // With a low snapshot count the log is often trimmed, so members also exchange snapshots.
     let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
     let load = Load::start("load", cluster.endpoints(), 4);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     for position in 0..3 {
         load.wait_for_more(WRITES);
         // The second member is killed, and the others are stopped with SIGTERM.
@@ -40,41 +41,66 @@ fn upgrade(release: Release) {
         cluster.members[position].replace_program(present);
         cluster.members[position].start();
         cluster.check_same_data_so_far();
-        if position < 2 {
-            // Each member can return to the old program until all members have the new one.
-            cluster.members[position].kill();
-            cluster.members[position].replace_program(&former);
-            cluster.members[position].start();
-            load.wait_for_more(WRITES);
-            cluster.check_same_data_so_far();
-            cluster.terminate(position);
-            cluster.members[position].replace_program(present);
-            cluster.members[position].start();
+        if position == 0 {
+            let refusal = etcdctl.attempt(&["upgrade", "finish"]).expect_err("two members are old");
+            assert!(refusal.contains("runs an older release"), "{refusal}");
         }
     }
-    // The command level of 0.1.2 is still the newest one.
-    let raises_level = release != Release::V0_1_2;
+    let status = etcdctl.run(&["upgrade", "status"]);
+    assert!(
+        status.contains("waiting: ") && status.contains("next: `etcdctl upgrade finish`"),
+        "{status}"
+    );
+    if release != Release::V0_1_2 {
+        etcdctl.wait_for_refusal(&["quota", "set", "a", "--keys=1"], "etcdctl upgrade finish");
+    }
+    // The whole cluster goes back, and forward again. Each member leads in between.
+    for server in [&former, present] {
+        for position in 0..3 {
+            cluster.make_leader(position);
+            load.wait_for_more(WRITES);
+            cluster.members[position].restart_as(server);
+            cluster.check_same_data_so_far();
+        }
+    }
+    eventually(PATIENCE, "the end of the upgrade", || etcdctl.attempt(&["upgrade", "finish"]));
     for member in &mut cluster.members {
         let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
         eventually(PATIENCE, "the placeholder", is_protected);
-        if raises_level {
-            member.wait_for_log(&["updated command level"]);
-        }
+        member.wait_for_log(&["updated command level"]);
     }
     load.wait_for_more(WRITES);
     let ledger = load.finish();
     cluster.check_only_writes(&ledger);
     cluster.terminate(0);
     cluster.members[0].replace_program(&former);
-    if raises_level {
-        // The old program would skip commands that it does not know, so it must not start.
-        cluster.members[0].fail_to_start(&[]);
-    } else {
-        cluster.members[0].start();
-        cluster.check_same_data();
-        cluster.terminate(0);
-    }
+    // The old program would skip commands that it does not know, so it must not start.
+    cluster.members[0].fail_to_start(&[]);
     cluster.members[0].replace_program(present);
     cluster.members[0].start();
     cluster.check_same_data();
+}
+
+/// Release 0.1.2 has another hash at a revision that deletes all keys and puts one again.
+#[test]
+fn the_corrected_hash_raises_no_alarm_and_continues_backups() {
+    let Some(former) = Server::of_release(Release::V0_1_2) else { return skip(Missing::Release) };
+    let mut cluster = Cluster::start_of(&former, 2, &["--corrupt-check-time=100ms"]);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    crate::beside::delete_all_and_put_one(&etcdctl);
+    let (hash, target) = (|| etcdctl.run(&["endpoint", "hashkv"]), cluster.path().join("backups"));
+    let (former_hash, target) = (hash(), target.to_str().expect("the path is text"));
+    etcdctl.run(&["backup", "save", target]);
+    cluster.members[0].restart_as(Server::under_test());
+    cluster.make_leader(0);
+    cluster.members[0].wait_for_log(&["finished peer corruption check", r#"checked":1"#]);
+    assert_eq!((hash(), etcdctl.run(&["alarm", "list"])), (former_hash.clone(), String::new()));
+
+    cluster.members[1].restart_as(Server::under_test());
+    eventually(PATIENCE, "the end of the upgrade", || etcdctl.attempt(&["upgrade", "finish"]));
+    assert_ne!(hash(), former_hash);
+    etcdctl.run(&["backup", "verify", target]);
+    etcdctl.run(&["put", "later", ""]);
+    etcdctl.run(&["backup", "save", target]);
+    assert!(etcdctl.run(&["backup", "list", target]).contains("changes"));
 }

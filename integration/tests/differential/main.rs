@@ -25,6 +25,7 @@
 mod answer;
 mod callers;
 mod calls;
+mod careless;
 mod certificates;
 mod compare;
 mod gateway;

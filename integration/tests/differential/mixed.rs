@@ -70,13 +70,22 @@ fn a_generated_script_leaves_equal_states_on_a_journal() {
     }
 }
 
-fn run_all(kind: Kind) {
-    let chosen = env::var("ETCDD_MIXED").ok().filter(|value| !value.is_empty());
-    let (releases, seeds, steps) = if chosen.is_some() { ALL } else { USUAL };
-    let prefix = chosen.as_deref().filter(|value| *value != "all").unwrap_or_default();
-    let releases: Vec<_> = releases.iter().filter(|name| name.starts_with(prefix)).collect();
+/// The releases of etcd that `ETCDD_MIXED` selects.
+pub(crate) fn releases() -> Vec<&'static str> {
+    let Some(chosen) = chosen() else { return USUAL.0.to_vec() };
+    let prefix = if chosen == "all" { "" } else { &chosen };
+    let releases: Vec<_> = ALL.0.iter().copied().filter(|name| name.starts_with(prefix)).collect();
     assert!(!releases.is_empty(), "ETCDD_MIXED must be \"all\" or one of {:?}", ALL.0);
-    for release in releases {
+    releases
+}
+
+fn chosen() -> Option<String> {
+    env::var("ETCDD_MIXED").ok().filter(|value| !value.is_empty())
+}
+
+fn run_all(kind: Kind) {
+    let (_, seeds, steps) = if chosen().is_some() { ALL } else { USUAL };
+    for release in releases() {
         let etcd = Server::at(Tools::installed().etcd(release));
         // A cluster with etcd 3.4 cannot have authentication while it is open.
         if kind == Kind::Plain || etcd.version >= (3, 5, 0) {

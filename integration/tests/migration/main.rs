@@ -3,6 +3,7 @@
 //! `cargo xtask integration migration` runs these tests with optimized programs. The black-box
 //! tests include the row for 3.6.
 
+mod kine;
 mod large;
 mod row;
 

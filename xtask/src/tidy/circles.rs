@@ -27,7 +27,7 @@ const RECORDED: &[(&str, usize)] = &[
     ("crates/consensus/raftrs", 4),
     ("crates/core/mvcc", 7),
     ("crates/core/pipeline", 3),
-    ("crates/core/state", 18),
+    ("crates/core/state", 16),
     ("crates/core/watch", 3),
     ("crates/etcd/bolt", 2),
     ("crates/etcd/locks", 2),

@@ -40,7 +40,7 @@ const LAYERS: &[Layer] = &[
     layer("crates/etcd/go", &[], &[]),
     layer("crates/etcd/bolt", &[], &[]),
     layer("crates/etcd/srv", &["crates/etcd/go"], &[]),
-    layer("crates/etcd/tls", &["crates/etcd/go"], &[]),
+    layer("crates/etcd/tls", &["crates/etcd/srv", "crates/etcd/go"], &[]),
     layer("crates/etcd/urls", &[UNITS, "crates/etcd/go"], &[]),
     layer("crates/etcd/locks", &["crates/etcd/proto"], &[]),
     // Contracts of the parts. `consensus` reads the log through the types of `raftlog`.
@@ -305,6 +305,7 @@ const LAYERS: &[Layer] = &[
             "crates/server/budget",
             "crates/server/metrics",
             "crates/transport/contract",
+            "crates/storage/home",
         ],
         &["crates/consensus/journal", "crates/consensus/raft"],
     ),
@@ -359,6 +360,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "crates/api/grpc",
         &[
+            "crates/etcd/go",
             "crates/api/contract",
             "crates/api/port",
             "crates/etcd/proto",
@@ -607,6 +609,7 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/tls",
             "crates/etcd/urls",
             "crates/release",
+            "crates/storage/home",
         ],
         &[],
     ),

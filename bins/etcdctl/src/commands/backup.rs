@@ -28,7 +28,7 @@ pub(crate) static S3_FLAGS: [Flag; 4] = [
 
 pub(crate) static SAVE_FLAGS: [Flag; 5] = [
     Flag::new("full", FlagType::Bool, "save a full snapshot even if the changes would suffice"),
-    Flag::new("full-every", FlagType::Duration, "save a full snapshot if the last one is this old")
+    Flag::new("full-every", FlagType::Period, "save a full snapshot if the last one is this old")
         .default("24h"),
     KEEP,
     KEEP_FOR,
@@ -46,7 +46,7 @@ pub(crate) static VERIFY_FLAGS: [Flag; 3] = [NUMBER, REVISION, TIME];
 
 const KEEP: Flag =
     Flag::new("keep", FlagType::Int, "keep this many full backups with their changes");
-const KEEP_FOR: Flag = Flag::new("keep-for", FlagType::Duration, "keep the backups of this period");
+const KEEP_FOR: Flag = Flag::new("keep-for", FlagType::Period, "keep the backups of this period");
 const NEW_CLUSTER: Flag =
     Flag::new("new-cluster", FlagType::Bool, "accept a cluster that was restored or replaced");
 const NUMBER: Flag = Flag::new("number", FlagType::Int, "use the backup with this number");

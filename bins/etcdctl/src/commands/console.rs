@@ -12,7 +12,6 @@ use crate::call::Call;
 use crate::failure::{Failure, write_out};
 use crate::flags::{Flag, FlagType};
 use crate::global::Settings;
-use crate::offline::Offline;
 use crate::signals::Signals;
 
 pub(crate) static FLAGS: [Flag; 1] =
@@ -36,7 +35,7 @@ pub(crate) fn console(call: &Call) -> Result<(), Failure> {
         let mut signals = Signals::new()?;
         eprintln!("Open this URL in a browser. It grants your rights until this command ends.");
         write_out(format!("{}\n", local.url()).as_bytes())?;
-        let serving = local.serve(source.with_etcdctl_flags(shown_flags(settings)));
+        let serving = local.serve(source.with_etcdctl_flags(settings.shown_flags()));
         if settings.offline.is_some() {
             // The signal ends the process on another thread, which first removes the copy.
             serving.await;
@@ -66,35 +65,6 @@ fn user_of_jwt(token: &str) -> Option<String> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
     claims["username"].as_str().map(str::to_owned)
-}
-
-/// The flags with which another command reaches the same source. They contain no password.
-fn shown_flags(settings: &Settings) -> Vec<String> {
-    let mut files = Vec::new();
-    let mut flags = Vec::new();
-    match &settings.offline {
-        Some(Offline::Snapshot(path)) => files.push(("snapshot", path)),
-        Some(Offline::Directory { path, wal_dir }) => {
-            files.push(("data-dir", path));
-            files.extend(wal_dir.iter().map(|path| ("wal-dir", path)));
-        }
-        None => flags.push(format!("--endpoints={}", settings.endpoints.join(","))),
-    }
-    if let Some(tls) = &settings.tls {
-        files.extend(tls.trusted.iter().map(|path| ("cacert", path)));
-        files
-            .extend(tls.own.iter().flat_map(|own| [("cert", &own.certificate), ("key", &own.key)]));
-        if tls.trusts_any_server {
-            flags.push("--insecure-skip-tls-verify".to_owned());
-        } else if files.is_empty() {
-            flags.push("--insecure-transport=false".to_owned());
-        }
-    }
-    flags.extend(files.into_iter().map(|(name, path)| format!("--{name}={}", path.display())));
-    if let Some(Credentials::User { name, .. }) = &settings.credentials {
-        flags.push(format!("--user={name}"));
-    }
-    flags
 }
 
 #[cfg(test)]

@@ -1,8 +1,5 @@
 //! The command `doctor`. etcd's `etcdctl` does not have it.
 
-use std::time::SystemTime;
-
-use backup::Store;
 use client::{Error, Reason};
 use tools::doctor::{self, Access, Backups, Check, DoctorOptions, Report, Severity};
 
@@ -36,6 +33,7 @@ fn run(call: &Call) -> Result<(), Failure> {
     if call.flags.given("backup") {
         options.backups = Some(backups(call)?);
     }
+    options.etcdctl_flags = settings.shown_flags();
     // The client has not logged in, because a login fails without a quorum, and that is a finding.
     let mut access = Access::new(call.idle_client()?, settings.tls.clone());
     if settings.is_command_timeout_set {
@@ -99,16 +97,11 @@ fn backups(call: &Call) -> Result<Backups, Failure> {
     }
     let target = call.flags.string("backup");
     let store = store(call, target.as_bytes())?;
-    Ok(Backups::new(target.to_owned(), call.wait(newest(&store))?))
-}
-
-/// The time of the newest backup whose manifest can be read.
-async fn newest(store: &Store) -> Result<SystemTime, String> {
-    let list = backup::list(store).await.map_err(|error| error.to_string())?;
-    let newest = list.iter().flatten().map(|backup| backup.time).max();
-    newest.map(SystemTime::from).ok_or_else(|| match list.last() {
-        Some(Err(error)) => error.to_string(),
-        _ => "it contains no backup".to_owned(),
+    Ok(match call.wait(backup::newest_complete(&store))? {
+        Ok(newest) => {
+            Backups::new(target.to_owned(), Ok(newest.time.into())).of_cluster(newest.cluster_id())
+        }
+        Err(error) => Backups::new(target.to_owned(), Err(error.to_string())),
     })
 }
 

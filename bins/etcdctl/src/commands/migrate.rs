@@ -1,14 +1,19 @@
 //! The commands of `migrate`. etcd's `etcdctl` does not have them.
 
 use cmdline::table;
+use home::SpaceLimits;
 use serde_json::{Value, json};
-use tools::migrate::{self, ClusterState, MigrateError, MigrateOptions, Progress, Severity};
+use tools::migrate::{
+    self, ClusterState, Finding, MigrateError, MigrateOptions, Progress, Severity,
+};
 
 use crate::call::{Call, no_answer};
 use crate::failure::{Exit, Failure, write_out};
 use crate::features::MIGRATE;
 use crate::flags::{Flag, FlagType};
 use crate::print::Format;
+use crate::signals::until_signal;
+use backup::PendingFile;
 
 type Command = crate::command::Command<Call>;
 type Run = crate::command::Run<Call>;
@@ -18,7 +23,7 @@ pub(crate) static COMMANDS: [Command; 4] = [
         "check",
         "",
         "Examines a cluster of etcd, and says what to mend before the move.\n\n\
-         It changes nothing. The exit code is 1 if there is a problem.",
+         It changes nothing, and loads a snapshot in $TMPDIR. A problem gives the exit code 1.",
         if_migrate(check),
     )
     .flags(&CHECK_FLAGS),
@@ -26,7 +31,7 @@ pub(crate) static COMMANDS: [Command; 4] = [
         "finish",
         "",
         "Closes the cluster for etcd, and enables all features of etcdd.\n\n\
-         All members must run etcdd and have the same hash.",
+         All members must run etcdd and have the same keys, leases, users and roles.",
         if_migrate(finish),
     ),
     Command::new(
@@ -40,7 +45,7 @@ pub(crate) static COMMANDS: [Command; 4] = [
         "status",
         "",
         "Shows the program and the hash of each member, and the next step.\n\n\
-         The exit code is 1 if the hashes differ, or if no member has one.",
+         The exit code is 0 only if all members serve and have the same state.",
         if_migrate(status),
     ),
 ];
@@ -51,15 +56,24 @@ static CHECK_FLAGS: [Flag; 1] = [Flag::new(
     "a member's directory on this machine, to check the free space",
 )];
 
-static REOPEN_FLAGS: [Flag; 1] =
-    [Flag::new("etcd-version", FlagType::String, "version of etcd that will join").default("3.7")];
+static REOPEN_FLAGS: [Flag; 1] = [Flag::new(
+    "etcd-version",
+    FlagType::String,
+    "version of etcd that will join, if not the one from which the cluster came",
+)
+.default("3.7")];
 
 fn check(call: &Call) -> Result<(), Failure> {
     let given = call.flags.given("data-dir");
-    let free_bytes = given.then(|| free_bytes(call.flags.string("data-dir"))).transpose()?;
+    let space = given.then(|| space(call.flags.string("data-dir"))).transpose()?;
     let (mut options, format) = prepare(call)?;
-    options.free_bytes = free_bytes;
-    let findings = outcome(call, migrate::check(&call.client()?, &options))?;
+    if let Some((free, limits)) = space {
+        (options.free_bytes, options.kept_free_bytes) = (Some(free), limits.to_begin());
+    }
+    let mut findings = outcome(call, migrate::check(&call.client()?, &options))?;
+    if findings.iter().all(|one| one.severity != Severity::Problem) {
+        findings.extend(try_data(call)?.map(Finding::problem));
+    }
     let problems = findings.iter().filter(|one| one.severity == Severity::Problem).count();
     if format == Format::Json {
         let findings: Vec<Value> = findings
@@ -77,6 +91,21 @@ fn check(call: &Call) -> Result<(), Failure> {
     if problems == 0 { Ok(()) } else { Err(Failure::silent(Exit::Error)) }
 }
 
+/// Loads a snapshot with the code of a member. Returns why that fails.
+fn try_data(call: &Call) -> Result<Option<String>, Failure> {
+    let client = call.client()?;
+    let loaded = files::check_beside_etcd(|path| {
+        let file = PendingFile::beside(path)?;
+        let download = async {
+            client.snapshot().await?.download(file.buffered(), |_| {}).await?;
+            Ok::<(), Failure>(())
+        };
+        call.wait(until_signal(download))??;
+        Ok::<(), Failure>(file.replace(path)?)
+    })?;
+    Ok(loaded.err().map(|error| format!("a snapshot of the cluster cannot be loaded: {error}")))
+}
+
 fn status(call: &Call) -> Result<(), Failure> {
     let (options, format) = prepare(call)?;
     let progress = outcome(call, migrate::status(&call.client()?, &options))?;
@@ -87,7 +116,7 @@ fn status(call: &Call) -> Result<(), Failure> {
     }
     let text = if format == Format::Json { as_json(&progress) } else { as_text(&progress) };
     line(&text)?;
-    if progress.has_equal_hashes() { Ok(()) } else { Err(Failure::silent(Exit::Error)) }
+    if progress.is_safe() { Ok(()) } else { Err(Failure::silent(Exit::Error)) }
 }
 
 fn finish(call: &Call) -> Result<(), Failure> {
@@ -101,7 +130,8 @@ fn finish(call: &Call) -> Result<(), Failure> {
 
 fn reopen(call: &Call) -> Result<(), Failure> {
     let (options, format) = prepare(call)?;
-    let asked = call.flags.string("etcd-version");
+    let given = call.flags.given("etcd-version");
+    let asked = if given { call.flags.string("etcd-version") } else { "" };
     let version = outcome(call, migrate::reopen(&call.client()?, asked, &options))?;
     match format {
         Format::Json => line(&json!({ "open": version }).to_string()),
@@ -134,10 +164,12 @@ fn outcome<T>(
     })
 }
 
-fn free_bytes(directory: &str) -> Result<u64, Failure> {
+/// The free bytes on the disk of a directory, and their limits for a member.
+fn space(directory: &str) -> Result<(u64, SpaceLimits), Failure> {
     let disk = rustix::fs::statvfs(directory)
         .map_err(|error| Failure::arguments(format!("--data-dir {directory:?}: {error}")))?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+    Ok((bytes(disk.f_bavail), SpaceLimits::of(bytes(disk.f_blocks))))
 }
 
 fn as_text(progress: &Progress) -> String {
@@ -154,10 +186,16 @@ fn as_text(progress: &Progress) -> String {
         ClusterState::Closed => "closed".to_owned(),
         _ => "only etcd".to_owned(),
     };
+    let hashes = match progress.has_equal_states() {
+        false => "DIFFER",
+        true if progress.members.iter().any(|member| member.hash.is_err()) => "INCOMPLETE",
+        true => "equal",
+    };
+    let problems = progress.differences.iter().chain(&progress.problems);
+    let problems: String = problems.map(|text| format!("problem: {text}\n")).collect();
     format!(
-        "{}cluster: {state}\nhashes: {} at revision {}\nnext: {}",
+        "{}cluster: {state}\nhashes: {hashes} at revision {}\n{problems}next: {}",
         table::draw(["ID", "NAME", "PROGRAM", "HASH"], rows),
-        if progress.has_equal_hashes() { "equal" } else { "DIFFER" },
         progress.revision,
         progress.next_step()
     )
@@ -176,7 +214,8 @@ fn as_json(progress: &Progress) -> String {
     let all = json!({
         "open": open,
         "revision": progress.revision,
-        "hashesEqual": progress.has_equal_hashes(),
+        "hashesEqual": progress.has_equal_states(),
+        "problems": ([&progress.differences[..], &progress.problems].concat()),
         "next": progress.next_step(),
         "members": members,
     });

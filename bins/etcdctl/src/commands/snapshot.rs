@@ -75,6 +75,6 @@ async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<Stri
 /// Prints a log line of etcd's `etcdctl`, without its source line.
 fn log(fields: &[(&str, &str)]) {
     let fields = fields.iter().map(|(name, text)| format!(",\"{name}\":{}", Value::from(*text)));
-    let now = jiff::Timestamp::now();
-    eprintln!("{{\"level\":\"info\",\"ts\":\"{now:.6}\"{}}}", String::from_iter(fields));
+    let now = go::log_time(jiff::Timestamp::now(), 6);
+    eprintln!("{{\"level\":\"info\",\"ts\":\"{now}\"{}}}", String::from_iter(fields));
 }

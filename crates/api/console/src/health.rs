@@ -79,6 +79,7 @@ fn member(member: &Member) -> Value {
         "status": status,
         "error": member.problem.as_deref().or(is_unstarted.then_some("it has not started")),
         "is_unknown": member.state == MemberState::Unknown,
+        "is_connected": member.is_connected,
         "counters": member.counters.as_ref().map(counters),
     })
 }

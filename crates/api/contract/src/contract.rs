@@ -12,6 +12,7 @@ use tonic::Status;
 use crate::caller::Caller;
 use crate::spliced::{Messages, SplicedRange, WatchPiece, recoded};
 use crate::status::unsupported;
+use crate::upgrade::Upgrade;
 
 /// Defines [`Services`] and [`Unsupported`] from the list of all services.
 macro_rules! services {
@@ -24,13 +25,21 @@ macro_rules! services {
                 #[doc = concat!("See [`", stringify!($service), "`].")]
                 pub $field: Arc<dyn $service>,
             )*
+            /// See [`Upgrade`].
+            pub upgrade: Arc<dyn Upgrade>,
         }
 
         impl Services {
-            /// The services of a value that implements all of them.
+            /// The services of a value that implements all of them but [`Upgrade`].
             #[must_use]
             pub fn of(all: Arc<impl $($service +)* 'static>) -> Self {
-                Self { $($field: all.clone(),)* }
+                Self { $($field: all.clone(),)* upgrade: Arc::new(Unsupported) }
+            }
+
+            /// The services of a value that implements all of them.
+            #[must_use]
+            pub fn with_upgrade_of(all: Arc<impl $($service +)* Upgrade + 'static>) -> Self {
+                Self { upgrade: all.clone(), ..Self::of(all) }
             }
         }
 
@@ -39,6 +48,8 @@ macro_rules! services {
         pub struct Unsupported;
 
         $(impl $service for Unsupported {})*
+
+        impl Upgrade for Unsupported {}
     };
 }
 

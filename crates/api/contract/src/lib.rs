@@ -39,6 +39,7 @@ mod status;
 #[cfg(feature = "suite")]
 pub mod suite;
 mod trace;
+mod upgrade;
 #[cfg(feature = "v2")]
 pub mod v2;
 
@@ -56,3 +57,4 @@ pub use self::request::{RequestGrant, Unfinished};
 pub use self::spliced::{Messages, RestOfRange, SplicedRange, WatchPiece, joined, recoded};
 pub use self::status::{exhausted, status, unsupported};
 pub use self::trace::{Attribute, OpenStep, Step, Trace, Tracer, Traces};
+pub use self::upgrade::Upgrade;

@@ -42,6 +42,26 @@ pub fn directory_with_log(root: &Path, wal_dir: &Path) -> Result<Services, Error
     open(root, |parts, scratch| StateCopy::of_directory(parts, root, Some(wal_dir), scratch))
 }
 
+/// Checks that a member of an open cluster can use the snapshot of etcd that `save` writes to the
+/// temporary file that it is given. This blocks until all data is loaded.
+///
+/// # Errors
+///
+/// The outer error is that of `save`. The inner one is as for [`snapshot`], or says why a member
+/// would refuse the data.
+pub fn check_beside_etcd<E>(
+    save: impl FnOnce(&Path) -> Result<(), E>,
+) -> Result<Result<(), Error>, E> {
+    let scratch = match Scratch::create(&std::env::temp_dir()) {
+        Ok(scratch) => scratch,
+        Err(error) => return Ok(Err(Error::Scratch(error))),
+    };
+    let file = scratch.data().with_file_name("snapshot.db");
+    save(&file)?;
+    let loaded = StateCopy::beside_etcd(&Parts::compiled_in(), &file, &scratch.data());
+    Ok(loaded.map(drop).map_err(of_datadir))
+}
+
 fn open(
     source: &Path,
     copy: impl FnOnce(&Parts, &Path) -> Result<StateCopy, datadir::Error>,

@@ -44,29 +44,11 @@ pub(crate) async fn call(
     method: Method,
     headers: &HeaderMap,
     body: Body,
-) -> Answers {
+) -> Response<grpc::Body> {
     let mut call = Request::new(body);
     *call.headers_mut() = metadata(headers);
     let Ok(answer) = calls.answer(method, connection, call).await;
-    let bytes = answer.body().message_bytes();
-    let mut collected = Unsent::reserved(connection, PayloadKind::Answer, bytes);
-    let (mut messages, kind) = (Messages::of(method, answer), json::described(method).output());
-    let mut grant = Grant::default();
-    if let Some(holder) = connection.budget.holder().filter(|_| collected.is_some()) {
-        let (memory, needed) = (holder.memory(), bytes.saturating_mul(CONVERSION_RATIO));
-        // The answer to another call may report a write, which a refusal would deny.
-        if method == Method::KvRange {
-            let taken = timeout(MEMORY_WAIT_MAX, memory.take(Purpose::Gateway, needed)).await;
-            match taken.unwrap_or_else(|_| Err(memory.refuse(Purpose::Gateway, needed))) {
-                Ok(taken) => grant = taken,
-                Err(why) => (messages, collected) = (Messages::refused(exhausted(why)), None),
-            }
-        } else {
-            grant = memory.charge(Purpose::Gateway, needed);
-        }
-    }
-    let (connection, deadline) = (Arc::clone(connection), Deadline::default());
-    Answers { messages, collected, grant, kind, connection, deadline }
+    answer
 }
 
 /// The longest text of a request.
@@ -147,6 +129,33 @@ impl AsRef<[u8]> for Text {
 }
 
 impl Answers {
+    /// Takes the memory to convert whole messages.
+    pub(crate) async fn of(
+        connection: &Arc<Connection>,
+        method: Method,
+        answer: Response<grpc::Body>,
+    ) -> Self {
+        let bytes = answer.body().message_bytes();
+        let mut collected = Unsent::reserved(connection, PayloadKind::Answer, bytes);
+        let (mut messages, kind) = (Messages::of(method, answer), json::described(method).output());
+        let mut grant = Grant::default();
+        if let Some(holder) = connection.budget.holder().filter(|_| collected.is_some()) {
+            let (memory, needed) = (holder.memory(), bytes.saturating_mul(CONVERSION_RATIO));
+            // The answer to another call may report a write, which a refusal would deny.
+            if method == Method::KvRange {
+                let taken = timeout(MEMORY_WAIT_MAX, memory.take(Purpose::Gateway, needed)).await;
+                match taken.unwrap_or_else(|_| Err(memory.refuse(Purpose::Gateway, needed))) {
+                    Ok(taken) => grant = taken,
+                    Err(why) => (messages, collected) = (Messages::refused(exhausted(why)), None),
+                }
+            } else {
+                grant = memory.charge(Purpose::Gateway, needed);
+            }
+        }
+        let (connection, deadline) = (Arc::clone(connection), Deadline::default());
+        Self { messages, collected, grant, kind, connection, deadline }
+    }
+
     /// The next answer as JSON, or the error that ends the call; `None` after the last one.
     pub(crate) async fn next(&mut self) -> Option<Result<Text, Status>> {
         let message = match self.deadline.limit(self.messages.next()).await {

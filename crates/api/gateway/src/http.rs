@@ -11,13 +11,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use grpc::Grpc;
 use port::{FrontEnd, JSON, failure, redirect, skip_body};
+use proto::Method;
 use services::{Connection, ConnectionBudget, RequestGrant, async_trait};
 use tonic::{Code, Status};
 
 use crate::calls::{Answers, PREFIXES, call, enveloped, method_of, stream_of, text_bytes_max};
 use crate::deadline::Deadline;
 use crate::messages::{Objects, framed, too_long};
-use crate::{json, websocket};
+use crate::{json, pieces, websocket};
 
 /// The headers of an answer. etcd's gateway forwards the content type of the gRPC answer, too.
 const HEADERS: [(HeaderName, HeaderValue); 2] = [
@@ -107,8 +108,13 @@ impl Gateway {
             let (text, _grant) = text_of(body, bytes_max, &connection.budget).await?;
             framed(&json::read(described.input(), &text)?).into()
         };
-        let answers = call(&self.calls, connection, method, &head.headers, body);
-        let mut answers = deadline.limit(answers).await?;
+        let answer = call(&self.calls, connection, method, &head.headers, body);
+        let answer = deadline.limit(answer).await?;
+        if method == Method::KvRange && answer.body().message_bytes() > pieces::PIECE_BYTES {
+            let text = Body::from_stream(pieces::text_of(&described.output(), answer));
+            return Ok((HEADERS, text).into_response());
+        }
+        let mut answers = Answers::of(connection, method, answer).await;
         answers.deadline = deadline;
         if described.is_server_streaming() { Ok(lines(answers).await) } else { one(answers).await }
     }

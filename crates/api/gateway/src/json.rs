@@ -51,10 +51,8 @@ pub(crate) fn read(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Stat
 pub(crate) fn write(kind: &MessageDescriptor, message: &[u8]) -> Result<String, Status> {
     // Most of a long answer are keys and values, and base64 adds a third to them.
     let mut json = String::with_capacity(message.len() / 3 * 4);
-    match write_message(kind, message, &mut json) {
-        Some(()) => Ok(json),
-        None => Err(Status::internal("the answer cannot be converted to JSON")),
-    }
+    write_message(kind, message, &mut json).ok_or_else(malformed)?;
+    Ok(json)
 }
 
 /// Converts an error to JSON.
@@ -69,35 +67,71 @@ enum Encoded<'a> {
     Bytes(&'a [u8]),
 }
 
-/// Writes the fields that the message contains. This member has encoded it, so the elements of a
-/// list are adjacent, and fields with default values are omitted. Returns `None` if the message is
-/// malformed.
-fn write_message(kind: &MessageDescriptor, mut message: &[u8], json: &mut String) -> Option<()> {
-    json.push('{');
-    let mut previous: Option<FieldDescriptor> = None;
-    while !message.is_empty() {
-        let (number, wire_type) = decode_key(&mut message).ok()?;
-        let value = match wire_type {
-            WireType::Varint => Encoded::Number(decode_varint(&mut message).ok()?),
-            WireType::LengthDelimited => Encoded::Bytes(take_bytes(&mut message)?),
-            _ => return None,
-        };
-        let field = kind.get_field(number)?;
-        if field.is_list() && previous.as_ref() == Some(&field) {
-            json.push(',');
-        } else {
-            if let Some(previous) = &previous {
-                json.push_str(if previous.is_list() { "]," } else { "," });
-            }
-            let begin = if field.is_list() { "[" } else { "" };
-            write!(json, "\"{}\":{begin}", field.name()).ok()?;
-        }
-        write_value(&field.kind(), value, json)?;
-        previous = Some(field);
+/// Writes the fields of one message. This member has encoded it, so the elements of a list are
+/// adjacent, and fields with default values are omitted.
+pub(crate) struct ObjectWriter {
+    kind: MessageDescriptor,
+    previous: Option<FieldDescriptor>,
+}
+
+impl ObjectWriter {
+    pub(crate) fn begin(kind: &MessageDescriptor, json: &mut String) -> Self {
+        json.push('{');
+        Self { kind: kind.clone(), previous: None }
     }
-    let is_list = previous.is_some_and(|previous| previous.is_list());
-    json.push_str(if is_list { "]}" } else { "}" });
-    Some(())
+
+    /// Writes the complete fields at the beginning of `message`, and returns the bytes after them.
+    /// Returns `None` if a field is malformed.
+    pub(crate) fn write<'a>(
+        &mut self,
+        mut message: &'a [u8],
+        json: &mut String,
+    ) -> Option<&'a [u8]> {
+        while let Some((number, value, rest)) = first_field(message) {
+            let field = self.kind.get_field(number)?;
+            if field.is_list() && self.previous.as_ref() == Some(&field) {
+                json.push(',');
+            } else {
+                if let Some(previous) = &self.previous {
+                    json.push_str(if previous.is_list() { "]," } else { "," });
+                }
+                let begin = if field.is_list() { "[" } else { "" };
+                write!(json, "\"{}\":{begin}", field.name()).ok()?;
+            }
+            write_value(&field.kind(), value, json)?;
+            (self.previous, message) = (Some(field), rest);
+        }
+        Some(message)
+    }
+
+    pub(crate) fn end(&self, json: &mut String) {
+        let is_list = self.previous.as_ref().is_some_and(FieldDescriptor::is_list);
+        json.push_str(if is_list { "]}" } else { "}" });
+    }
+}
+
+/// The error for a message that is malformed.
+pub(crate) fn malformed() -> Status {
+    Status::internal("the answer cannot be converted to JSON")
+}
+
+fn write_message(kind: &MessageDescriptor, message: &[u8], json: &mut String) -> Option<()> {
+    let mut object = ObjectWriter::begin(kind, json);
+    object.write(message, json)?.is_empty().then(|| object.end(json))
+}
+
+/// The number and the value of the first field, and the bytes after it.
+fn first_field(mut message: &[u8]) -> Option<(u32, Encoded<'_>, &[u8])> {
+    if message.is_empty() {
+        return None;
+    }
+    let (number, wire_type) = decode_key(&mut message).ok()?;
+    let value = match wire_type {
+        WireType::Varint => Encoded::Number(decode_varint(&mut message).ok()?),
+        WireType::LengthDelimited => Encoded::Bytes(take_bytes(&mut message)?),
+        _ => return None,
+    };
+    Some((number, value, message))
 }
 
 /// Takes the bytes of a field, which follow their length.

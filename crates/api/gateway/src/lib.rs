@@ -27,6 +27,7 @@ mod deadline;
 mod http;
 mod json;
 mod messages;
+mod pieces;
 mod request;
 mod websocket;
 

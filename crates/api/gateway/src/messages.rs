@@ -18,6 +18,9 @@ use tonic::{Code, Status};
 /// is in memory as a whole, together with its text. This has room for a million deletions.
 const WATCH_MESSAGE_BYTES_MAX: usize = 128 << 20;
 
+/// Bytes of an answer. The connection counts them until they are dropped.
+pub(crate) type Data = <Body as HttpBody>::Data;
+
 /// A message as gRPC sends it: after a byte that says that it is not compressed, and its length.
 pub(crate) fn framed(message: &[u8]) -> Bytes {
     let length = u32::try_from(message.len()).expect("the text of a request is limited");
@@ -173,20 +176,22 @@ impl Messages {
             if let Some(message) = self.message() {
                 return Some(Ok(message));
             }
-            let frame = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await?;
-            let frame = match frame {
-                Ok(frame) => frame,
-                Err(error) => return Some(Err(Status::internal(error.to_string()))),
-            };
-            match frame.into_data() {
+            match self.next_data().await? {
                 Ok(data) => self.bytes.put(data),
-                Err(frame) => {
-                    let status = frame.into_trailers().ok().as_ref().and_then(failure);
-                    if let Some(status) = status {
-                        return Some(Err(status));
-                    }
-                }
+                Err(status) => return Some(Err(status)),
             }
+        }
+    }
+
+    /// The next bytes of the body, or the error that ends the call; `None` at the end.
+    pub(crate) async fn next_data(&mut self) -> Option<Result<Data, Status>> {
+        let frame = match poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await? {
+            Ok(frame) => frame,
+            Err(error) => return Some(Err(Status::internal(error.to_string()))),
+        };
+        match frame.into_data() {
+            Ok(data) => Some(Ok(data)),
+            Err(frame) => frame.into_trailers().ok().as_ref().and_then(failure).map(Err),
         }
     }
 

@@ -32,7 +32,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use tonic::Status;
 
 use self::arriving::Arriving;
-use crate::calls::{call, enveloped, method_of, stream_of, text_bytes_max};
+use crate::calls::{Answers, call, enveloped, method_of, stream_of, text_bytes_max};
 use crate::json;
 use crate::messages::{Objects, framed};
 
@@ -211,7 +211,8 @@ impl Call {
             Err(status) => return outgoing.send(Message::text(json::write_status(&status))).await,
         };
         let is_stream = json::described(method).is_server_streaming();
-        let mut answers = call(&self.calls, &self.connection, method, &self.headers, body).await;
+        let answer = call(&self.calls, &self.connection, method, &self.headers, body).await;
+        let mut answers = Answers::of(&self.connection, method, answer).await;
         while let Some(answer) = answers.next().await {
             let text = match answer {
                 answer if is_stream => enveloped(answer),

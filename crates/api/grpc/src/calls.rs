@@ -12,7 +12,7 @@ use metrics::Page;
 use port::{Calls, Options, on_suitable_thread, timeout_of};
 use prost::Message;
 use proto::etcdserverpb::WatchRequest;
-use proto::{Method, spliced};
+use proto::{Method, OwnMethod, spliced};
 use services::{
     Caller, Connection, Messages, PayloadKind, RequestGrant, Services, Traces, Unsent, WatchPiece,
 };
@@ -21,12 +21,13 @@ use tonic::server::Grpc as Library;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstCodec;
 use tower_service::Service as Tower;
-use tracing::warn;
 
 use crate::codec::{Counted, StreamCounts};
 use crate::frames::Frames;
-use crate::messages::RequestBody;
+use crate::gzip::unpacked;
+use crate::messages::{Incoming, RequestBody};
 use crate::monitor::Monitor;
+use crate::slow::Notes;
 use crate::table::{Streams, streams};
 use crate::unary::{self, Body};
 use crate::words;
@@ -37,9 +38,6 @@ use crate::words;
 /// framed by `unary.rs`, a stream of watchers by `frames.rs`, and others by the gRPC library.
 #[derive(Clone)]
 pub struct Grpc(Arc<Routes>);
-
-/// A request whose body has not been read.
-pub(crate) type Incoming = Box<Request<axum::body::Body>>;
 
 /// The future answer of a call.
 type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Status>> + Send>>;
@@ -101,6 +99,21 @@ impl Calls for Grpc {
         // Each nested future would otherwise have room for the request until the call ends.
         self.begin(method, connection, Box::new(request.map(axum::body::Body::new)))
     }
+
+    fn answer_own(
+        &self,
+        method: OwnMethod,
+        connection: &Arc<Connection>,
+        request: Request<axum::body::Body>,
+    ) -> port::Answering<Body> {
+        let (routes, caller) = (Arc::clone(&self.0), Caller::new(connection, request.headers()));
+        Box::pin(async move {
+            let request =
+                unpacked(Box::new(request), &caller.connection, routes.options.message_bytes_max);
+            let answer = routes.serve_own(method, &caller, request).await;
+            Ok(answer.unwrap_or_else(|status| Body::other(status.into_http::<axum::body::Body>())))
+        })
+    }
 }
 
 /// Encodes an answer of this length, on a thread for blocking calls if it is long.
@@ -131,24 +144,22 @@ impl Routes {
         if self.options.reads_timeouts && admitted.is_ok() {
             admitted = timeout_of(request.headers()).map(|timeout| caller.timeout = timeout);
         }
+        let mut notes = Notes::default();
         let answer = match admitted {
             Ok(()) => {
                 // Other calls wait when their message has been read, so that it is counted.
                 if streams(method) != Streams::None && method != Method::LeaseLeaseKeepAlive {
                     caller.connection.budget.to_send(PayloadKind::Answer).await;
                 }
-                self.serve(method, caller, request).await
+                let request = unpacked(request, &caller.connection, self.options.message_bytes_max);
+                self.serve(method, caller, request, &mut notes).await
             }
             Err(status) => Err(status),
         };
         let took = call.began().elapsed();
         if took > *slow_request {
-            warn!(
-                "time spent" = ?took,
-                "remote" = caller.connection.address.map(tracing::field::display),
-                "response type" = method.path(),
-                "request stats"
-            );
+            let bytes = answer.as_ref().map_or(0, |answer| answer.body().message_bytes());
+            notes.log(method, caller.connection.address, took, bytes);
         }
         match answer {
             Ok(answer) if streams(method) == Streams::None => {

@@ -7,11 +7,13 @@ use bytes::Bytes;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
-use proto::Method;
+use proto::{Method, OwnMethod};
 use services::{Caller, PayloadKind};
 use tonic::Status;
 
-use crate::calls::{Incoming, Routes, encoded};
+use crate::calls::{Routes, encoded};
+use crate::messages::Incoming;
+use crate::slow::{Counted, Notes};
 use crate::table::with_methods;
 use crate::unary::{self, Body};
 
@@ -28,21 +30,26 @@ type Call = for<'a> fn(&'a Routes, Method, &'a Caller, Bytes) -> Result<Called<'
 /// contract. The memory of the message is kept until `$frame` has ended.
 macro_rules! unary {
     (
-        $routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident,
-        $answer:ident => $frame:expr
+        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $service:ident, $call:ident, $answer:ident => $frame:expr
     ) => {{
         let (message, _grant) = $routes.read($caller, $request).await?;
+        $notes.request = message.clone();
         let request = $routes.decode($method, $caller, message)?;
         $caller.connection.budget.to_send(PayloadKind::Answer).await;
         let $answer = $routes.services.$service.$call($caller, request).await?;
+        $notes.count = $answer.count();
         $frame
     }};
 }
 
 /// One message in each direction, for methods that are called often.
 macro_rules! often {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {
-        unary!($routes, $method, $caller, $request, $service, $call, answer => {
+    (
+        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $service:ident, $call:ident
+    ) => {
+        unary!($routes, $method, $caller, $request, $notes, $service, $call, answer => {
             let bytes = answer.encoded_len();
             encoded(bytes, move || unary::response(&answer), &$caller.connection).await
         })
@@ -51,8 +58,11 @@ macro_rules! often {
 
 /// The same for a range, whose records are not copied.
 macro_rules! range {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {
-        unary!($routes, $method, $caller, $request, $service, $call, answer => {
+    (
+        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $service:ident, $call:ident
+    ) => {
+        unary!($routes, $method, $caller, $request, $notes, $service, $call, answer => {
             unary::spliced_range(answer)
         })
     };
@@ -61,7 +71,10 @@ macro_rules! range {
 /// One message in each direction, for methods that are called seldom. They share the code that
 /// waits, at the price of some boxes.
 macro_rules! seldom {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {
+    (
+        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $service:ident, $call:ident
+    ) => {
         $routes
             .seldom($method, $caller, $request, |routes, method, caller, message| {
                 let request = routes.decode(method, caller, message)?;
@@ -73,7 +86,10 @@ macro_rules! seldom {
 
 /// One message from the client, and a stream of messages to it.
 macro_rules! stream {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
+    (
+        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $service:ident, $call:ident
+    ) => {{
         let (service, caller) = (Arc::clone(&$routes.services.$service), $caller.clone());
         let answer = move |request| async move { service.$call(&caller, request).await };
         $routes.stream($method, $caller, $request, answer).await
@@ -82,7 +98,10 @@ macro_rules! stream {
 
 /// A stream of messages in each direction.
 macro_rules! talk {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
+    (
+        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $service:ident, $call:ident
+    ) => {{
         let (service, caller) = (Arc::clone(&$routes.services.$service), $caller.clone());
         let answer = move |requests| async move { service.$call(&caller, requests).await };
         $routes.talk($method, $caller, $request, answer).await
@@ -91,7 +110,10 @@ macro_rules! talk {
 
 /// The same for a stream of watchers, whose long responses are sent in pieces.
 macro_rules! framed {
-    ($routes:ident, $method:ident, $caller:ident, $request:ident, $service:ident, $call:ident) => {{
+    (
+        $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
+        $service:ident, $call:ident
+    ) => {{
         let requests = $routes.watch_requests($method, $caller, $request)?;
         let pieces = $routes.services.$service.$call($caller, requests).await?;
         Ok($routes.watch_response($method, $caller, pieces))
@@ -107,9 +129,12 @@ macro_rules! define_serve {
                 method: Method,
                 caller: &Caller,
                 request: Incoming,
+                notes: &mut Notes,
             ) -> Result<Response<Body>, Status> {
                 match method {
-                    $(Method::$method => $how!(self, method, caller, request, $service, $call),)*
+                    $(Method::$method => {
+                        $how!(self, method, caller, request, notes, $service, $call)
+                    })*
                 }
             }
         }
@@ -119,6 +144,29 @@ macro_rules! define_serve {
 with_methods!(define_serve);
 
 impl Routes {
+    /// Answers a call of one of etcdd's later services. Its answer is short.
+    pub(crate) async fn serve_own(
+        &self,
+        method: OwnMethod,
+        caller: &Caller,
+        request: Incoming,
+    ) -> Result<Response<Body>, Status> {
+        let (message, _grant) = self.read(caller, request).await?;
+        let upgrade = &self.services.upgrade;
+        match method {
+            OwnMethod::UpgradeStatus => {
+                unary::response(&upgrade.upgrade_status(caller, unary::decode(message)?).await?)
+            }
+            OwnMethod::UpgradeFinish => {
+                unary::response(&upgrade.upgrade_finish(caller, unary::decode(message)?).await?)
+            }
+            OwnMethod::UpgradeFormerHash => {
+                unary::response(&upgrade.former_hash(caller, unary::decode(message)?).await?)
+            }
+            _ => Err(Status::unimplemented(format!("unknown method {}", method.path()))),
+        }
+    }
+
     /// The future is boxed, so that it does not enlarge the future of frequent calls.
     fn seldom<'a>(
         &'a self,

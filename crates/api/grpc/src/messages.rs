@@ -16,6 +16,9 @@ use tonic::Status;
 
 use crate::unary::PREFIX_BYTES;
 
+/// A request whose body has not been read.
+pub(crate) type Incoming = Box<axum::http::Request<Body>>;
+
 /// Shorter messages are not counted: requests for watchers and leases are shorter, and must not
 /// fail because of other requests.
 pub const COUNTED_BYTES_MIN: usize = 4 << 10;

@@ -221,7 +221,7 @@ pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
 ///
 /// etcd's status for a message that is too large or incomplete, or if there is no room.
 pub(crate) async fn request(
-    body: impl HttpBody<Data = Bytes>,
+    body: impl HttpBody<Data = Bytes, Error: Into<axum::BoxError>>,
     bytes_max: usize,
     budget: &ConnectionBudget,
 ) -> Result<(Bytes, Option<RequestGrant<'_>>), Status> {
@@ -233,7 +233,7 @@ pub(crate) async fn request(
     while !body.is_end_stream() {
         let data = match std::future::poll_fn(|context| body.as_mut().poll_frame(context)).await {
             Some(Ok(frame)) => frame.into_data(),
-            Some(Err(_)) => return Err(Status::cancelled("context canceled")),
+            Some(Err(error)) => return Err(unreadable(error)),
             None => break,
         };
         if let Ok(data) = data {
@@ -253,6 +253,26 @@ pub(crate) async fn request(
         grant = RequestGrant::for_whole(budget, Purpose::Request, bytes).await?;
     }
     Ok((message, grant))
+}
+
+/// The status of a call whose body has failed: the one in the error, or else that of a client that
+/// is gone.
+#[cold]
+pub(crate) fn unreadable(error: impl Into<axum::BoxError>) -> Status {
+    let error = error.into();
+    let first: &dyn std::error::Error = &*error;
+    let mut causes = std::iter::successors(Some(first), |error| error.source());
+    let status = causes.find_map(|error| error.downcast_ref::<Status>());
+    status.cloned().unwrap_or_else(|| Status::cancelled("context canceled"))
+}
+
+/// Refuses a message of this length if it is too long.
+pub(crate) fn check_length(found: usize, bytes_max: usize) -> Result<(), Status> {
+    if found <= bytes_max {
+        return Ok(());
+    }
+    let text = format!("grpc: received message larger than max ({found} vs. {bytes_max})");
+    Err(Status::resource_exhausted(text))
 }
 
 /// Decodes the message of a request.
@@ -350,13 +370,7 @@ impl Arriving {
             joined.put(data);
             self.bytes = joined.freeze();
         }
-        let Some(found) = self.length() else { return Ok(()) };
-        if found > bytes_max {
-            return Err(Status::resource_exhausted(format!(
-                "grpc: received message larger than max ({found} vs. {bytes_max})"
-            )));
-        }
-        Ok(())
+        self.length().map_or(Ok(()), |found| check_length(found, bytes_max))
     }
 
     /// How long the message is, once that is known.

@@ -11,7 +11,7 @@ use axum::http::{Method as Verb, Request, Response, StatusCode};
 use axum::response::IntoResponse;
 use axum::{BoxError, Router};
 use bytes::Bytes;
-use proto::Method;
+use proto::{Method, OwnMethod};
 use services::{Connection, async_trait};
 use tower_service::Service;
 
@@ -61,6 +61,17 @@ pub trait Calls: Clone + Send + Sync + 'static {
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>;
+
+    /// Answers a call of one of etcdd's later services. By default, the service is unknown.
+    fn answer_own(
+        &self,
+        method: OwnMethod,
+        _connection: &Arc<Connection>,
+        _request: Request<Body>,
+    ) -> Answering<Self::Body> {
+        let response = unknown(method.path(), false).into_http::<Body>();
+        Box::pin(async move { Ok(response.map(Self::Body::from)) })
+    }
 }
 
 /// Refuses all gRPC calls of etcd's services, as a server does that does not have them.
@@ -174,6 +185,10 @@ where
         }
         let (routes, connection) = (Arc::clone(&self.routes), Arc::clone(&self.connection));
         let request = request.map(Body::new);
+        if let Some(method) = OwnMethod::of(request.uri().path()).filter(|_| is_offered && is_call)
+        {
+            return routes.calls.answer_own(method, &connection, request);
+        }
         Box::pin(async move {
             let response = if !is_offered {
                 not_found(request).await

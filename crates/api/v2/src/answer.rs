@@ -57,9 +57,13 @@ pub(crate) fn status_of_member(failure: &Failure) -> StatusCode {
     }
 }
 
-/// The JSON of a value.
+/// The JSON of a value. Like Go, this escapes the characters that have a meaning in HTML.
 pub(crate) fn text(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("the keys of all maps are strings")
+    let text = serde_json::to_string(value).expect("the keys of all maps are strings");
+    if !text.contains(['<', '>', '&']) {
+        return text;
+    }
+    text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }
 
 /// The JSON of a value, and a newline.

@@ -56,6 +56,20 @@ pub async fn list(store: &Store) -> Result<Vec<Result<Manifest, Error>>, Error> 
     Ok(catalog.each(catalog.numbers.iter().copied()).collect().await)
 }
 
+/// The newest backup of which all files exist. Their content is not read.
+pub async fn newest_complete(store: &Store) -> Result<Manifest, Error> {
+    let catalog = Catalog::read(store).await?;
+    let mut problem = None;
+    for number in catalog.numbers.iter().rev() {
+        match catalog.manifest(*number).await {
+            Ok(backup) if catalog.is_complete(&backup) => return Ok(backup),
+            Ok(_) => problem.get_or_insert(Error(format!("a file of backup {number} is missing"))),
+            Err(error) => problem.get_or_insert(error),
+        };
+    }
+    Err(problem.unwrap_or_else(|| Error("it contains no backup".to_owned())))
+}
+
 /// Deletes the chains that are not to be kept.
 pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error> {
     let mut catalog = Catalog::read(store).await?;

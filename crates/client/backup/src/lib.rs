@@ -47,7 +47,7 @@ mod store;
 mod verify;
 
 pub use bucket::BucketOptions;
-pub use catalog::{Pruned, RestorePoint, Retention, list, prune};
+pub use catalog::{Pruned, RestorePoint, Retention, list, newest_complete, prune};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
 pub use pending::PendingFile;

@@ -121,6 +121,11 @@ struct Envelope<T> {
 }
 
 impl Manifest {
+    /// The ID of the cluster, in hexadecimal.
+    pub fn cluster_id(&self) -> &str {
+        &self.origin.cluster_id
+    }
+
     /// All fields, as a JSON object in one line.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a manifest contains no map")

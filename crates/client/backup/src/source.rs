@@ -107,7 +107,7 @@ impl Source {
         // Hashes are comparable only if the same revisions are compacted.
         if let Some(hash) = backup.hash.filter(|_| now.compact_revision == backup.compact_revision)
         {
-            if hash == now.hash {
+            if hash == now.hash || is_former_hash(&self.client, backup.revision, hash).await? {
                 return Ok(Continuity::Continues);
             }
             if !self.may_be_of_compaction(&now).await? {
@@ -296,6 +296,20 @@ impl Source {
             answer.hash_revision = if revision == 0 { newest } else { revision };
         }
         Ok(answer)
+    }
+}
+
+/// Whether etcdd up to 0.1.2 had this hash at the revision. Its backups contain such hashes.
+pub(crate) async fn is_former_hash(
+    client: &Client,
+    revision: i64,
+    hash: u32,
+) -> Result<bool, client::Error> {
+    match client.with_timeout(None).former_hash(revision).await {
+        Ok(former) => Ok(former.hash == hash),
+        Err(client::Error::Refused { code: Code::Unimplemented, .. }) => Ok(false),
+        Err(error) if error.reason() == Reason::Compacted => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

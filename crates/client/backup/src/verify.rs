@@ -14,6 +14,7 @@ use crate::catalog::RestorePoint;
 use crate::error::Error;
 use crate::pending::PendingFile;
 use crate::restore::{Auth, Restored, merge};
+use crate::source::is_former_hash;
 use crate::store::Store;
 
 /// How often a child process is checked. A user does not notice this delay.
@@ -90,7 +91,9 @@ async fn compare(member: &Client, restored: Restored) -> Result<Verified, Error>
     let keys = member.get(count).await.map_err(failed)?.count;
     let hash = member.hash_kv(*revision).await.map_err(failed)?.hash;
     let expected = backup.hash.filter(|_| *revision == backup.revision);
-    if let Some(expected) = expected.filter(|expected| *expected != hash) {
+    if let Some(expected) = expected.filter(|expected| *expected != hash)
+        && !is_former_hash(member, *revision, expected).await.map_err(failed)?
+    {
         return Err(Error(format!(
             "backup {} differs from the cluster: its HashKV at revision {revision} is {hash} \
              instead of {expected}; save a new backup with --full",

@@ -12,7 +12,7 @@ use futures_util::future::Fuse;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use http::uri::PathAndQuery;
 use prost::Message;
-use proto::{Method, Reason};
+use proto::{Method, OwnMethod, Reason};
 use services::{Caller, Messages};
 use tokio::sync::oneshot;
 use tonic::client::Grpc;
@@ -24,13 +24,17 @@ use tonic_prost::ProstCodec;
 use crate::codec::{Encodable, UntypedCodec};
 
 /// The connection to one member. It is opened when it is first used, and again after it breaks.
-pub(crate) struct MemberConnection(pub(crate) Grpc<Channel>);
+pub(crate) struct MemberConnection {
+    pub(crate) grpc: Grpc<Channel>,
+    /// `tonic` reports a longer request as a broken connection, so it is checked here.
+    pub(crate) send_bytes_max: usize,
+}
 
 impl MemberConnection {
     /// Sends one request, and receives one answer.
     pub(crate) async fn unary<Q, A>(
         &self,
-        method: Method,
+        method: impl Route,
         caller: &Caller,
         message: Q,
     ) -> Result<A, Status>
@@ -38,20 +42,21 @@ impl MemberConnection {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
-        let answer = self.exchange(method, caller, Box::new(message)).await?;
+        check_length(&message, self.send_bytes_max)?;
+        let answer = self.exchange(method.route(), caller, Box::new(message)).await?;
         A::decode(answer).map_err(|error| Status::internal(error.to_string()))
     }
 
     /// The part of [`Self::unary`] that does not depend on the types of the messages.
     async fn exchange(
         &self,
-        method: Method,
+        path: PathAndQuery,
         caller: &Caller,
         message: Box<dyn Encodable>,
     ) -> Result<Bytes, Status> {
         let request = request(caller, message)?;
         let mut grpc = self.ready().await?;
-        Ok(grpc.unary(request, path(method), UntypedCodec).await?.into_inner())
+        Ok(grpc.unary(request, path, UntypedCodec).await?.into_inner())
     }
 
     /// Sends one request, and opens the stream of its answers.
@@ -65,10 +70,11 @@ impl MemberConnection {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
+        check_length(&message, self.send_bytes_max)?;
         let request = request(caller, message)?;
         let mut grpc = self.ready().await?;
         let codec = ProstCodec::<Q, A>::new();
-        Ok(grpc.server_streaming(request, path(method), codec).await?.into_inner().boxed())
+        Ok(grpc.server_streaming(request, method.route(), codec).await?.into_inner().boxed())
     }
 
     /// Opens a stream in both directions. An error among the requests ends the call.
@@ -82,11 +88,14 @@ impl MemberConnection {
         Q: Message + 'static,
         A: Message + Default + 'static,
     {
+        let bytes_max = self.send_bytes_max;
+        let checked = move |one: Q| check_length(&one, bytes_max).map(|()| one);
+        let requests = requests.map(move |one| one.and_then(checked)).boxed();
         let (failed, failure) = oneshot::channel();
         let mut failure = failure.fuse();
         let request = request(caller, Outgoing { requests, failed: Some(failed) })?;
         let mut grpc = self.ready().await?;
-        let opening = grpc.streaming(request, path(method), ProstCodec::<Q, A>::new());
+        let opening = grpc.streaming(request, method.route(), ProstCodec::<Q, A>::new());
         let response = tokio::select! {
             biased;
             Ok(status) = &mut failure => Err(status),
@@ -96,11 +105,21 @@ impl MemberConnection {
     }
 
     async fn ready(&self) -> Result<Grpc<Channel>, Status> {
-        let mut grpc = self.0.clone();
+        let mut grpc = self.grpc.clone();
         let ready = grpc.ready().await;
         ready.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
         Ok(grpc)
     }
+}
+
+/// Refuses a request that is too long, in the words of Go's client.
+fn check_length(message: &impl Message, bytes_max: usize) -> Result<(), Status> {
+    let bytes = message.encoded_len();
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    let text = format!("trying to send message larger than max ({bytes} vs. {bytes_max})");
+    Err(Status::resource_exhausted(text))
 }
 
 /// A token as metadata; `None` if it contains characters that requests cannot contain.
@@ -127,8 +146,22 @@ fn request<M>(caller: &Caller, message: M) -> Result<Request<M>, Status> {
     Ok(request)
 }
 
-fn path(method: Method) -> PathAndQuery {
-    PathAndQuery::from_static(method.path())
+/// A method of any service.
+pub(crate) trait Route: Send {
+    /// The path of its requests.
+    fn route(self) -> PathAndQuery;
+}
+
+impl Route for Method {
+    fn route(self) -> PathAndQuery {
+        PathAndQuery::from_static(self.path())
+    }
+}
+
+impl Route for OwnMethod {
+    fn route(self) -> PathAndQuery {
+        PathAndQuery::from_static(self.path())
+    }
 }
 
 /// The requests of a stream. The task of the HTTP/2 connection reads them.

@@ -70,6 +70,7 @@ mod session;
 mod table;
 mod tokens;
 mod txn;
+mod upgrade;
 mod watch;
 
 #[cfg(test)]

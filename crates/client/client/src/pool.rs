@@ -103,7 +103,8 @@ impl Pool {
             CommonName::Allowed => Connector::new(&settings, &[b"h2"]),
             CommonName::Refused => Connector::anonymous(&settings, &[b"h2"]),
         };
-        let connector = connector.with_connect_timeout(options.connect_timeout);
+        let connector =
+            connector.with_connect_timeout(options.connect_timeout).with_proxy_of_environment();
         if options.tls.is_some() {
             // This reports unusable files at once. Otherwise only the first call would fail.
             connector.config().map_err(Error::Tls)?;
@@ -269,9 +270,11 @@ fn link(
     let timeout = options.connect_timeout;
     let confirming = Confirming { connector, timeout, sockets: Arc::clone(&sockets) };
     let grpc = Grpc::new(endpoint.connect_with_connector_lazy(confirming))
-        .max_decoding_message_size(options.receive_bytes_max)
-        .max_encoding_message_size(options.send_bytes_max);
-    let services = Services::of(Arc::new(MemberConnection(grpc)));
+        .max_decoding_message_size(options.receive_bytes_max);
+    let services = Services::with_upgrade_of(Arc::new(MemberConnection {
+        grpc,
+        send_bytes_max: options.send_bytes_max,
+    }));
     let has_others = options.endpoints.len() > 1;
     let liveness = has_others.then(|| Liveness::new(services.clone(), Arc::clone(&sockets)));
     Ok(Link { member, services, sockets: Some(sockets), liveness })

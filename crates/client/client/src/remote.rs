@@ -63,7 +63,12 @@ impl Client {
 
     fn remote_with(&self, retrying: Option<Duration>, tokens: Option<Arc<Tokens>>) -> Services {
         let pool = Arc::clone(&self.pool);
-        Services::of(Arc::new(Remote { pool, timeout: self.timeout, retrying, tokens }))
+        Services::with_upgrade_of(Arc::new(Remote {
+            pool,
+            timeout: self.timeout,
+            retrying,
+            tokens,
+        }))
     }
 }
 
@@ -82,7 +87,7 @@ impl Remote {
     /// Forwards one request, and returns its answer.
     pub(crate) async fn unary<Q, A, F>(
         &self,
-        _method: Method,
+        _method: impl Send,
         caller: &Caller,
         request: Q,
         send: impl Fn(Arc<Link>, Caller, Q) -> F + Sync,

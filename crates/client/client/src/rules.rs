@@ -5,8 +5,8 @@ use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::request_op::Request;
 use proto::limits::LimitAction;
 use proto::{
-    MigrationAction, Reason, etcdserverpb as pb, health, inspectpb, repairpb, v3electionpb,
-    v3lockpb,
+    MigrationAction, OUT_OF_SERVICE, Reason, etcdserverpb as pb, health, inspectpb, repairpb,
+    upgradepb, v3electionpb, v3lockpb,
 };
 use tonic::Code;
 
@@ -31,6 +31,7 @@ impl Repeat {
             Error::Refused {
                 reason: Reason::NoLeader | Reason::NotSupportedForLearner, ..
             } => true,
+            Error::Refused { message, .. } if message.starts_with(OUT_OF_SERVICE) => true,
             Error::Refused { code: Code::Unavailable, .. } | Error::Transport { .. } => {
                 self == Self::Always
             }
@@ -90,7 +91,8 @@ rules! {
         health::HealthCheckRequest, health::HealthListRequest, inspectpb::UsageRequest,
         inspectpb::TopRequest;
     Always, Unlimited:
-        pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest;
+        pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest, upgradepb::StatusRequest,
+        upgradepb::FinishRequest;
     IfUndone, Short:
         pb::PutRequest, pb::DeleteRangeRequest, pb::LeaseGrantRequest, pb::LeaseRevokeRequest,
         pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest,

@@ -2,11 +2,12 @@
 
 use futures_util::TryStreamExt;
 use proto::{
-    Method, etcdserverpb as pb, health, inspectpb, repairpb, spliced, v3electionpb, v3lockpb,
+    Method, OwnMethod, etcdserverpb as pb, health, inspectpb, repairpb, spliced, upgradepb,
+    v3electionpb, v3lockpb,
 };
 use services::{
     Auth, Caller, Cluster, Election, Health, Inspect, Kv, Lease, Lock, Maintenance, Messages,
-    Repair, SplicedRange, Watch, WatchPiece, async_trait,
+    Repair, SplicedRange, Upgrade, Watch, WatchPiece, async_trait,
 };
 use tonic::Status;
 
@@ -18,7 +19,7 @@ use crate::remote::Remote;
 /// [`Method`], and the function of the trait with its messages. If the answer is not what a member
 /// sends, a conversion follows after `=>`.
 macro_rules! calls {
-    ($($field:ident: $service:ident {
+    ($methods:ident; $($field:ident: $service:ident {
         $(
             $kind:ident $method:ident $function:ident($request:ty)
                 -> $answer:ty $(=> $convert:ident)?;
@@ -29,7 +30,7 @@ macro_rules! calls {
             $(async fn $function(&self, caller: &Caller, request: $request)
                 -> Result<$answer, Status>
             {
-                self.$kind(Method::$method, caller, request).await $(.map($convert))?
+                self.$kind($methods::$method, caller, request).await $(.map($convert))?
             })*
         }
 
@@ -38,13 +39,14 @@ macro_rules! calls {
             $(async fn $function(&self, caller: &Caller, request: $request)
                 -> Result<$answer, Status>
             {
-                self.$kind(Method::$method, caller, request, send!($field.$function)).await
+                self.$kind($methods::$method, caller, request, send!($field.$function)).await
             })*
         }
     )*};
 }
 
 calls! {
+    Method;
     kv: Kv {
         unary KvRange range(pb::RangeRequest) -> pb::RangeResponse;
         unary KvRange range_spliced(pb::RangeRequest) -> SplicedRange => whole_range;
@@ -146,6 +148,15 @@ calls! {
     repair: Repair {
         unary RepairMember member_repair(repairpb::MemberRepairRequest)
             -> repairpb::MemberRepairResponse;
+    }
+}
+
+calls! {
+    OwnMethod;
+    upgrade: Upgrade {
+        unary UpgradeStatus upgrade_status(upgradepb::StatusRequest) -> upgradepb::StatusResponse;
+        unary UpgradeFinish upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;
+        unary UpgradeFormerHash former_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
 }
 

@@ -12,10 +12,13 @@ use crate::failure::Failure;
 /// drop empty arguments.
 pub const ASKED: &[u8] = b"__complete";
 
+/// Bash splits `COMP_WORDS` at `=` and `:`, so the script splits the line itself. The dot keeps an
+/// empty last word.
 const BASH: &str = r#"_NAME() {
-    local IFS=$'\n' word=${COMP_WORDS[COMP_CWORD]}
-    local -a before=("${COMP_WORDS[@]:1:COMP_CWORD-1}")
-    COMPREPLY=($(compgen -W "$("$1" __complete "${before[@]}" "=$word" 2>/dev/null)" -- "$word"))
+    local -a words
+    IFS=$' \t' read -a words <<<"${COMP_LINE:0:COMP_POINT}."
+    local IFS=$'\n' last=$((${#words[@]} - 1))
+    COMPREPLY=($("$1" __complete "${words[@]:1:last-1}" "=${words[last]%.}" 2>/dev/null))
 }
 complete -o default -F _NAME NAME
 "#;

@@ -21,6 +21,8 @@ pub enum FlagType {
     Duration,
     /// A signed integer.
     Int,
+    /// A duration that may begin with days, such as `7d`. Its value is that of a duration.
+    Period,
     /// Any text.
     String,
     /// A list, separated by commas. If the flag is used again, the new values are appended.
@@ -67,6 +69,7 @@ impl Flag {
         match self.kind {
             FlagType::Bool => parse_bool(text).map(Value::Bool).map_err(|error| error.to_string()),
             FlagType::Duration => parse_duration(text).map(Value::Duration),
+            FlagType::Period => go::parse_period(text).map(Value::Duration),
             FlagType::Int => {
                 parse_int(text, Base::AsWritten).map(Value::Int).map_err(|error| error.to_string())
             }
@@ -78,7 +81,7 @@ impl Flag {
     fn default_value(&self) -> Value {
         let text = match (self.default, self.kind) {
             ("", FlagType::Bool) => "false",
-            ("", FlagType::Duration | FlagType::Int) => "0",
+            ("", FlagType::Duration | FlagType::Int | FlagType::Period) => "0",
             (text, _) => text,
         };
         self.read(text).expect("the default of a flag is valid for its kind")

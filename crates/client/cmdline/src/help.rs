@@ -112,7 +112,7 @@ fn name_column(flag: &Flag) -> String {
     let short = flag.short.map_or("    ".to_owned(), |short| format!("-{short}, "));
     let kind = match flag.kind {
         FlagType::Bool => "",
-        FlagType::Duration => " duration",
+        FlagType::Duration | FlagType::Period => " duration",
         FlagType::Int => " int",
         FlagType::String => " string",
         FlagType::Strings => " strings",

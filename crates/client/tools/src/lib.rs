@@ -41,3 +41,5 @@ pub mod mirror;
 mod page;
 #[cfg(feature = "probe")]
 pub mod probe;
+#[cfg(any(feature = "doctor", feature = "migrate"))]
+mod shell;

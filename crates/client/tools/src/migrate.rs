@@ -10,6 +10,7 @@ mod examine;
 mod findings;
 mod hashes;
 mod progress;
+mod state;
 mod survey;
 mod transitions;
 

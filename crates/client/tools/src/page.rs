@@ -45,7 +45,8 @@ async fn fetch(
     tls: Option<&tls::Settings>,
 ) -> Result<(Parts, String), Box<dyn Error + Send + Sync>> {
     let target = Target::parse(endpoint, tls.is_some())?;
-    let mut connector = Connector::new(&tls.cloned().unwrap_or_default(), &[]);
+    let mut connector =
+        Connector::new(&tls.cloned().unwrap_or_default(), &[]).with_proxy_of_environment();
     if let Some(path) = target.socket {
         connector = connector.with_unix_socket(path);
     }

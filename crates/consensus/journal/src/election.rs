@@ -97,6 +97,11 @@ impl Election {
         counts(self.invitation, term, now)
     }
 
+    /// Whether the last head names another member as the leader.
+    pub(crate) fn is_led_by_peer(&self) -> bool {
+        self.seen.as_ref().and_then(|seen| seen.head.leader).is_some_and(|leader| leader != self.id)
+    }
+
     /// Requires another read before an acquisition.
     pub(crate) fn distrust_head(&mut self) {
         self.read_at = None;

@@ -53,6 +53,9 @@ pub struct Journaled {
     /// The call in flight, which has the ticket `ticket`.
     call: Option<Call>,
     ticket: RequestTicket,
+    called_at: Time,
+    /// Follows from the duration of the last call that has succeeded.
+    allowance: Duration,
     /// A member that does not lead makes no call before this time.
     paused_until: Time,
     /// The last pause after a fault, or zero if the journal has worked since.
@@ -121,6 +124,8 @@ impl Journaled {
             journal_commit: Index(0),
             call: None,
             ticket: RequestTicket(0),
+            called_at: now,
+            allowance: Duration::ZERO,
             paused_until: now,
             backoff: Duration::ZERO,
             doubt: None,

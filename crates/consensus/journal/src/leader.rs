@@ -10,6 +10,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
+use core::time::Duration;
 
 use bytes::Bytes;
 use consensus::kit::{fitting, weight};
@@ -55,6 +56,8 @@ pub(crate) struct Leader {
     retry_at: Time,
     requested_at: Time,
     done_at: Time,
+    /// Prolongs the tenure while the journal is slow.
+    pub(crate) allowance: Duration,
     transfer: Option<Transfer>,
 }
 
@@ -92,6 +95,7 @@ impl Leader {
             retry_at: now,
             requested_at: now,
             done_at: now,
+            allowance: Duration::ZERO,
             transfer: None,
         }
     }
@@ -259,13 +263,13 @@ impl Leader {
     /// because no write was done for too long.
     pub(crate) fn handle_timeout(&mut self, now: Time) -> bool {
         self.transfer = self.transfer.filter(|transfer| now < transfer.give_up_at);
-        now < self.done_at + self.timing.tenure
+        now < self.tenure_end()
     }
 
     /// The next timer, apart from that of calls.
     pub(crate) fn deadline(&self) -> Time {
         let timers = [self.peers.deadline(), self.transfer.map(|transfer| transfer.give_up_at)];
-        timers.into_iter().flatten().fold(self.done_at + self.timing.tenure, Ord::min)
+        timers.into_iter().flatten().fold(self.tenure_end(), Ord::min)
     }
 
     /// Ends the term for this member. A pending entry is committed if the next reign follows it.
@@ -275,6 +279,10 @@ impl Leader {
                 out.push(Effect::ReadLost { ticket });
             }
         }
+    }
+
+    fn tenure_end(&self) -> Time {
+        self.done_at + self.timing.tenure + self.allowance
     }
 
     fn push(&mut self, kind: EntryKind, data: Bytes) {

@@ -34,6 +34,11 @@ pub(crate) struct Timing {
 }
 
 impl Timing {
+    /// How much longer members wait for a write if their last call of the journal took this long.
+    pub(crate) fn allowance(&self, took: Duration) -> Duration {
+        took.saturating_mul(2).saturating_sub(self.election)
+    }
+
     pub(crate) fn new(config: &Config) -> Self {
         let (heartbeat, election) = (config.heartbeat, config.election_timeout);
         assert!(

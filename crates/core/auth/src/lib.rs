@@ -34,10 +34,12 @@ extern crate alloc;
 mod manage;
 mod ranges;
 mod refusal;
+mod reversed;
 mod store;
 
 #[cfg(test)]
 mod tests;
 
 pub use refusal::Refusal;
+pub use reversed::TreeOrder;
 pub use store::{Access, Auth, Caller, Change, ROOT};

@@ -15,6 +15,7 @@ use units::planted;
 
 use crate::ranges::Ranges;
 use crate::refusal::Refusal;
+use crate::reversed::{Tree, TreeOrder};
 
 /// The name of the administrator, and of the role that permits everything.
 pub const ROOT: &str = "root";
@@ -41,6 +42,8 @@ pub(crate) struct User {
     permitted: OnceBox<Permitted>,
     /// The same if an empty key is the lowest one: see [`Auth::check_from_empty_key`].
     from_empty_key: OnceBox<Permitted>,
+    /// For each [`TreeOrder`] and [`Access`]. Computed at the first check of a reversed range.
+    trees: [[OnceBox<Tree>; 2]; 2],
 }
 
 /// The permissions that a change takes from a user, and those that it adds.
@@ -136,7 +139,13 @@ impl User {
 
     fn with(stored: Arc<authpb::User>, permitted: OnceBox<Permitted>) -> Self {
         let is_root = stored.roles.iter().any(|role| role == ROOT);
-        Self { stored, is_root, permitted, from_empty_key: OnceBox::new() }
+        Self {
+            stored,
+            is_root,
+            permitted,
+            from_empty_key: OnceBox::new(),
+            trees: Default::default(),
+        }
     }
 
     pub(crate) fn has_role(&self, role: &str) -> bool {
@@ -219,6 +228,35 @@ impl Auth {
         } else {
             Err(Refusal::Denied)
         }
+    }
+
+    /// Like [`check`](Self::check), but with etcd's decision if `range_end` is before `key`. etcd
+    /// refuses some of these ranges although the key is permitted.
+    ///
+    /// # Errors
+    ///
+    /// As [`check`](Self::check).
+    pub fn check_as_etcd(
+        &self,
+        caller: Caller<'_>,
+        access: Access,
+        (key, range_end): (&[u8], &[u8]),
+        order: TreeOrder,
+    ) -> Result<(), Refusal> {
+        self.check(caller, access, key, range_end)?;
+        if !self.enabled || matches!(range_end, [] | [0]) || range_end >= key {
+            return Ok(());
+        }
+        let Some(user) = self.users.get(caller.user).filter(|user| !user.is_root) else {
+            return Ok(());
+        };
+        let tree = user.trees[order as usize][access as usize].get_or_init(|| {
+            let only = if access == Access::Read { Type::Read } else { Type::Write };
+            let types = [i32::from(only), i32::from(Type::Readwrite)];
+            let permissions = self.permissions(user).filter(|one| types.contains(&one.perm_type));
+            Box::new(Tree::of(permissions, order))
+        });
+        if tree.permits(key, range_end) { Ok(()) } else { Err(Refusal::Denied) }
     }
 
     /// Like [`check`](Self::check), but a permission with an empty key begins at the lowest key.

@@ -222,7 +222,11 @@ impl Reader<'_> {
     }
 
     /// See [`Snapshot::each_change`](crate::Snapshot::each_change).
-    pub(crate) fn each_change(
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn each_change(
         &self,
         positions: RangeInclusive<RevisionKey>,
         visit: &mut dyn FnMut(&StoredChange<'_>) -> Step,

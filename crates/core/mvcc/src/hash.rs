@@ -1,5 +1,6 @@
 //! etcd's hash of the keyspace, which is used to compare members.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
 
@@ -9,6 +10,7 @@ use units::Revision;
 use crate::crc::Crc32c;
 use crate::interval::Interval;
 use crate::reader::{Reader, Refused, Walk};
+use crate::record::Meta;
 use crate::revision::RevisionKey;
 use crate::tables::scan;
 use crate::tables::{REVISIONS, Version, damaged};
@@ -58,6 +60,70 @@ impl Reader<'_> {
     ///
     /// A fault of the engine. The inner error is a revision that cannot be read.
     pub fn hash(&self, scope: HashScope) -> Result<Result<Hash, Refused>, Fault> {
+        self.hash_with(scope, Self::keeps_any)
+    }
+
+    /// The hash of releases up to 0.1.2. It differs from [`hash`](Self::hash) at a revision that
+    /// deletes all keys and puts some of them again.
+    ///
+    /// # Errors
+    ///
+    /// As [`hash`](Self::hash).
+    pub fn former_hash(&self, scope: HashScope) -> Result<Result<Hash, Refused>, Fault> {
+        self.hash_with(scope, Self::lives_any)
+    }
+
+    /// Whether etcd's hash at this revision knows a version that a compaction must keep. It takes a
+    /// key that the revision deletes for deleted, even if the revision puts it again. Without such
+    /// a version, etcd hashes all that its compaction has not removed yet.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn keeps_any(&self, at: Revision) -> Result<bool, Fault> {
+        let (mut has_older, mut has_new) = (false, false);
+        let walk = Walk { order: Direction::Ascending, projection: Projection::Records, ahead: 1 };
+        self.scan(&Interval::all(), at, walk, &mut |found| {
+            *if found.meta.create == at { &mut has_new } else { &mut has_older } = true;
+            if has_older { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok(has_older || has_new && !self.deletes_each_put(at)?)
+    }
+
+    /// Whether the revision deletes each key that it puts.
+    fn deletes_each_put(&self, at: Revision) -> Result<bool, Fault> {
+        // The puts of a revision fit into one request, and its deletions may not.
+        let mut puts = BTreeSet::new();
+        for tombstones in [false, true] {
+            self.each_version_at(at, &mut |version| {
+                if version.tombstone == tombstones {
+                    let meta = Meta::read(version.record());
+                    let meta = meta.ok_or_else(|| damaged(REVISIONS, "a record is malformed"))?;
+                    let key = meta.key(version.record());
+                    _ = if tombstones { puts.remove(key) } else { puts.insert(key.to_vec()) };
+                }
+                Ok(Step::Next)
+            })?;
+        }
+        Ok(puts.is_empty())
+    }
+
+    fn each_version_at(
+        &self,
+        at: Revision,
+        visit: &mut dyn FnMut(Version<'_>) -> Result<Step, Fault>,
+    ) -> Result<(), Fault> {
+        let (start, end) = (RevisionKey::first(at).encode(), RevisionKey::last(at).encode());
+        let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
+        let how = (Direction::Ascending, Projection::Records);
+        scan(self.view, REVISIONS, bounds, how, &mut |_, value| visit(Version::read(value)?))
+    }
+
+    fn hash_with(
+        &self,
+        scope: HashScope,
+        keeps_any: fn(&Self, Revision) -> Result<bool, Fault>,
+    ) -> Result<Result<Hash, Refused>, Fault> {
         let (revision, compacted) = match scope {
             HashScope::Revision(asked) if asked.0 < 0 => {
                 let mut crc = Crc32c::new();
@@ -72,7 +138,7 @@ impl Reader<'_> {
             HashScope::BeforeCompaction { former, to } => (to, former),
         };
         let keeps = match scope {
-            HashScope::Revision(_) => self.lives_any(revision)?,
+            HashScope::Revision(_) => keeps_any(self, revision)?,
             // A compaction keeps a tombstone at its own revision, so in that case it keeps
             // something too.
             HashScope::BeforeCompaction { to, .. } => {
@@ -171,11 +237,8 @@ impl Reader<'_> {
 
     fn ends_with_tombstone(&self, at: Revision) -> Result<bool, Fault> {
         let mut any = false;
-        let (start, end) = (RevisionKey::first(at).encode(), RevisionKey::last(at).encode());
-        let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |_, value| {
-            any |= Version::read(value)?.tombstone;
+        self.each_version_at(at, &mut |version| {
+            any |= version.tombstone;
             Ok(if any { Step::Stop } else { Step::Next })
         })?;
         Ok(any)

@@ -37,6 +37,7 @@
 extern crate alloc;
 
 mod arena;
+mod audit;
 mod change;
 mod compaction;
 mod count;

@@ -20,14 +20,17 @@ use crate::attached::Attached;
 use crate::doubt::Doubt;
 use crate::downgrade;
 use crate::envelope::{Envelope, limit_change};
+use crate::halt::Halt;
 use crate::keys::{check_put, revision};
+use crate::kinds::{is_about_users, reads_users};
 use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, Version, known_from, raised_by};
 use crate::limits::{ChangeError, KeyChange, Limits};
-use crate::machine::{Config, Halt};
-use crate::management::{AuthCommandReport, TokenChange, is_about_users, reads_users};
+use crate::machine::Config;
+use crate::management::{AuthCommandReport, TokenChange};
 use crate::members::{Members, apply_attributes};
+use crate::out_of_service::OutOfService;
 use crate::outcome::{Outcome, Refusal, header};
-use crate::permit::{self, Writers};
+use crate::permit::{self, Rules, Writers};
 use crate::quota::{self, Quota, cost, txn_cost};
 use crate::tables::{CLUSTER, CLUSTER_VERSION, OPEN, V2_INDEX};
 use crate::tally::{CommandKind, Tally};
@@ -66,6 +69,8 @@ pub(crate) struct Work<'a> {
     pub(crate) open_version: Option<Version>,
     /// See [`Published`](crate::Published::floor).
     pub(crate) floor: Option<Position>,
+    /// See [`Published`](crate::Published::out_of_service).
+    pub(crate) out_of_service: Option<Arc<OutOfService>>,
     /// See [`Applied`](crate::Applied::doubts).
     pub(crate) doubts: Vec<Doubt>,
     /// An active alarm that etcd 3.4 and 3.5 ignore until they restart.
@@ -125,8 +130,13 @@ impl Work<'_> {
             return self.change_limits(command, change);
         }
         if self.auth.is_enabled()
-            && let Err(refusal) =
-                permit::command(&self.auth, self.level, command, self.group.tables(), self.writers)?
+            && let Err(refusal) = permit::command(
+                &self.auth,
+                Rules::of(self.level, self.open_version),
+                command,
+                self.group.tables(),
+                self.writers,
+            )?
         {
             return Ok(Err(refusal));
         }

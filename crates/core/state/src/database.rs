@@ -28,7 +28,7 @@ use serde_json::json;
 use units::{NodeId, Revision};
 
 pub use self::load::{Bucket, Compactions, File, bump, load, load_limits, set_members};
-pub use self::open::{OpenState, dump_open, stream_open};
+pub use self::open::{OpenState, dump_open, stream_open, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};
 use crate::limits::Limits;
 use crate::published::Published;

@@ -21,7 +21,7 @@ use crate::command::Work;
 use crate::keys::attach;
 use crate::level::{Level, needed_by};
 use crate::outcome::Refusal;
-use crate::permit::{self, Writers};
+use crate::permit::{self, Rules, Writers};
 use crate::published::Published;
 use crate::tables::{
     LEASE_KEYS, after_lease, each_lease_key, lease_exists, lease_key_key, read_lease,
@@ -54,8 +54,13 @@ impl Published {
         let user = command.header.as_ref().map_or("", |header| &header.username);
         if auth.is_enabled()
             && auth.has_empty_key(user)
-            && let Err(refusal) =
-                permit::command(auth, Level::IMPORTED, command, view, &mut Writers::default())?
+            && let Err(refusal) = permit::command(
+                auth,
+                Rules::of(Level::IMPORTED, None),
+                command,
+                view,
+                &mut Writers::default(),
+            )?
         {
             return Ok(Err(refusal));
         }

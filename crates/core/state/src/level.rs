@@ -3,8 +3,8 @@
 //!
 //! An entry must have the same effect on every member, so a member must not use a command that
 //! another one does not know. Every command and rule that was added after the first release
-//! therefore belongs to a level. The leader raises the cluster's level through the log once every
-//! member knows the next level.
+//! therefore belongs to a level. The level is raised through the log once every member knows
+//! the next one: at once in a [new](crate::Published::is_new) cluster, otherwise by an operator.
 //!
 //! ```text
 //!   0   the first release: skips commands that it does not know, and does not know levels;
@@ -18,6 +18,8 @@
 //!   6   the v2 API
 //!   7   the commands that close a cluster for etcd, and open it again
 //!   8   quotas of prefixes, and limits of users (`limits.rs`)
+//!   9   etcd's rules for reversed ranges and for hashes; one limit of learners for all members;
+//!       the version of etcd from which the cluster came
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -33,12 +35,10 @@ use bytes::Bytes;
 use prost::{DecodeError, Message};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, TxnRequest};
-use units::planted;
 
 use crate::Command;
 use crate::envelope::{Envelope, limit_change};
-use crate::management::is_about_users;
-use crate::published::Published;
+use crate::kinds::is_about_users;
 
 /// One more than the number of nested protobuf groups that `prost` decodes.
 const TOO_DEEP: usize = 101;
@@ -58,7 +58,7 @@ const MARK: [u8; 2 * TOO_DEEP] = {
 };
 
 /// The version of a cluster as long as the members' versions are not known, as in etcd.
-const OLDEST: Version = Version { major: 3, minor: 0, patch: 0 };
+pub(crate) const OLDEST: Version = Version { major: 3, minor: 0, patch: 0 };
 
 /// A set of commands and rules. Each level includes all lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -69,7 +69,7 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(8);
+    pub const NEWEST: Self = Self(9);
 
     /// The level from which data directories have a file that makes etcd refuse them. Programs
     /// that do not know this level would take such a directory for etcd's.
@@ -83,6 +83,28 @@ impl Level {
 
     /// The level from which prefixes can have quotas, and users can have limits.
     pub const LIMITS: Self = Self(8);
+
+    /// The level from which the corrections of release 0.1.3 hold.
+    pub const CORRECTED: Self = Self(9);
+
+    /// The level of a state that is restored or converted from etcd. It is the lowest that has
+    /// users.
+    pub(crate) const LOADED: Self = Self(2);
+
+    /// What the levels above this one add, in words for an operator.
+    pub fn later_features(self) -> impl Iterator<Item = &'static str> {
+        const FEATURES: [(u16, &str); 8] = [
+            (2, "users and roles"),
+            (3, "downgrades"),
+            (4, "keys above 32,493 bytes"),
+            (6, "the v2 API"),
+            (7, "the way back to etcd"),
+            (8, "quotas of prefixes, and limits of users"),
+            (9, "etcd's rules for reversed ranges and for hashes"),
+            (9, "one limit of learners for all members"),
+        ];
+        FEATURES.into_iter().filter(move |(level, _)| *level > self.0).map(|(_, feature)| feature)
+    }
 }
 
 impl fmt::Display for Level {
@@ -135,31 +157,6 @@ impl fmt::Display for CommonVersion {
             Level::FIRST => self.version.fmt(f),
             level => write!(f, "{}+{level}", self.version),
         }
-    }
-}
-
-impl Published {
-    /// The version and the level that the cluster should have, given what each member knows; `None`
-    /// stands for a member that does not answer. Returns `None` if nothing has to change. Only a
-    /// downgrade lowers the version. The level is never lowered. An open cluster keeps both.
-    #[must_use]
-    pub fn agreed(&self, known: &[Option<CommonVersion>]) -> Option<CommonVersion> {
-        if self.open_version.is_some() {
-            return None;
-        }
-        // A member that does not answer may know only the current level, so nothing is raised then.
-        let all = known.iter().all(Option::is_some) || planted!(LevelUnasked);
-        let known = || known.iter().flatten().filter(|_| all);
-        let lowest = known().map(|one| one.version).min();
-        let lowest = lowest.map(Version::without_patch);
-        let version = match self.downgrade {
-            Some(target) if lowest.and_then(Version::previous) == Some(target) => target,
-            Some(_) => self.cluster_version.unwrap_or(OLDEST),
-            None => self.cluster_version.max(lowest).unwrap_or(OLDEST),
-        };
-        let level = known().map(|one| one.level).min().unwrap_or_default().max(self.level);
-        let is_new = self.cluster_version != Some(version) || self.level != level;
-        is_new.then_some(CommonVersion { version, level })
     }
 }
 

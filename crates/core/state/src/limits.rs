@@ -1,11 +1,14 @@
 //! Limits for tenants: the quotas of prefixes with their usage, and the limits of users.
 //!
-//! The usage of a prefix is counted once, when it gets its quota. From then on, each change of a
-//! key below it writes the new usage to the same batch. A key counts for every prefix that it has.
+//! The usage of a prefix is counted once, when it gets its quota: see the module `counting`. From
+//! then on, each change of a key below it writes the new usage to the same batch. A key counts for
+//! every prefix that it has.
 //!
 //! A write is refused if it raises a number of a prefix, and that number is then above its limit. A
 //! transaction counts by its net effect. The limits of users are only stored here: each member
 //! enforces them for its own clients.
+
+mod counting;
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -140,7 +143,7 @@ impl Limits {
         Ok(limits)
     }
 
-    /// Makes a change, and adds it to the group's batch. A new quota reads all keys of its prefix.
+    /// Makes a change, and adds it to the group's batch.
     pub(crate) fn change(
         &mut self,
         change: LimitChange,
@@ -254,23 +257,16 @@ impl Limits {
         mut quota: PrefixQuota,
         group: &mut Group,
     ) -> Result<Result<(), ChangeError>, Fault> {
-        let (mut quotas, mut used) = (self.quotas(), Used::default());
-        let at = match self.find(&quota.prefix) {
+        let mut quotas = self.quotas();
+        let (at, used) = match self.find(&quota.prefix) {
             Ok(at) => {
                 quotas.remove(at);
-                used = self.used[at];
-                at
+                (at, self.used[at])
             }
             Err(_) if quotas.len() >= LIMITS_MAX => return Ok(Err(ChangeError::OutOfBounds)),
-            Err(at) => {
-                scan(&group.reader(), &keys_of(&quota.prefix), &mut |_, one| {
-                    used = used.plus(one);
-                    ControlFlow::Continue(())
-                })?;
-                at
-            }
+            Err(at) => (at, counting::usage(&group.reader(), &quota)?),
         };
-        (quota.keys, quota.bytes) = (used.keys, used.bytes);
+        (quota.keys, quota.bytes, quota.counted_at) = (used.keys, used.bytes, 0);
         store_quota(&quota, group.tables_mut());
         quotas.insert(at, quota);
         self.set_quotas(quotas);

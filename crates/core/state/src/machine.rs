@@ -1,6 +1,5 @@
 //! The state machine: applying entries, and compacting in steps.
 
-use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,11 +9,8 @@ use core::{fmt, mem};
 use backend::{Backend, Fault, View};
 use lease::Lessor;
 use mvcc::{Budget, Changes, Compaction, Group, Heads, LargeRevision, Snapshot};
-use prost::Message;
-use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmRequest, AlarmType};
-use proto::raftpb;
-use units::{Entry, EntryKind, Index, NodeId, Position, Revision, Time, planted};
+use proto::etcdserverpb::AlarmType;
+use units::{Entry, Index, NodeId, Revision, Time, planted};
 
 use crate::Command;
 use crate::alarm::Alarms;
@@ -23,20 +19,22 @@ use crate::attached::Attached;
 use crate::command::Work;
 use crate::doubt::Doubt;
 use crate::downgrade;
-use crate::etcd_v2::{V2Effect, V2Request};
+use crate::entries::{IfIncompatible, Results};
+use crate::halt::{Halt, check};
 use crate::leases;
-use crate::level::{CommonVersion, Level, Version, decode, raised_by};
+use crate::level::{CommonVersion, Level, raised_by};
 use crate::limits::Limits;
 use crate::management::{self, AuthCommandReport, TokenChange};
-use crate::members::{MemberChange, Members, apply_change, learner_limit};
-use crate::outcome::{Completion, Outcome, Refusal};
+use crate::members::Members;
+use crate::out_of_service::read_open;
+use crate::outcome::Completion;
 use crate::permit::Writers;
 use crate::pieces::{BATCH_BYTES_MAX, Unfinished};
 use crate::published::Published;
 use crate::retention::{Compactor, Retention};
 use crate::tables::{
-    APPLIED, CLUSTER, CLUSTER_VERSION, META, OPEN, damaged, encode_position, read_conf_state,
-    read_floor, read_position,
+    APPLIED, CLUSTER, CLUSTER_VERSION, META, damaged, encode_position, read_conf_state, read_floor,
+    read_position,
 };
 use crate::tally::Tally;
 
@@ -126,36 +124,6 @@ pub struct Compacted {
     pub dropped: u64,
 }
 
-/// Why a machine must stop.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Halt {
-    /// The engine cannot be trusted, or an entry is malformed.
-    #[error(transparent)]
-    Fault(#[from] Fault),
-    /// The cluster uses commands or rules that this program does not know.
-    #[error(
-        "this version of etcdd is too old for its cluster: the cluster uses command level \
-         {level}, and this version knows levels up to {known}; install a newer version"
-    )]
-    TooOld {
-        /// The cluster's level.
-        level: Level,
-        /// The highest level that this program knows.
-        known: Level,
-    },
-    /// An entry of etcd would not have the same effect on this member.
-    #[error(
-        "etcdd cannot apply entry {index} as etcd does: {why}; remove this member from the \
-         cluster and add one that runs etcd, then see `etcdctl migrate check`"
-    )]
-    Incompatible {
-        /// The index of the entry. It has not taken effect.
-        index: Index,
-        /// What the entry does.
-        why: String,
-    },
-}
-
 impl Machine {
     /// Opens the state in an engine. An empty engine has the state before the first entry. If a
     /// crash has interrupted a large entry, this writes its remaining changes.
@@ -173,6 +141,7 @@ impl Machine {
         leases::restore(&mut lessor, &*view)?;
         let (applied, unfinished) = read_position(&*view)?;
         let v2 = v2store::Store::open(&*view)?.summary();
+        let (open_version, out_of_service) = read_open(&*view)?;
         let published = Arc::new(Published {
             applied,
             attached: Arc::new(Attached::new(applied.index)),
@@ -186,7 +155,8 @@ impl Machine {
             level,
             leases: lessor.count(),
             v2,
-            open_version: read_open_version(&*view)?,
+            open_version,
+            out_of_service,
             floor: read_floor(&*view)?,
             snapshot: Snapshot::open(view)?,
         });
@@ -237,10 +207,10 @@ impl Machine {
     ///
     /// # Errors
     ///
-    /// A [`Halt`]: the member must stop.
+    /// A [`Halt`], also at an entry that would take a member out of service.
     pub fn apply(&mut self, now: Time, entries: &[Entry]) -> Result<Applied, Halt> {
         loop {
-            let applied = self.apply_group(now, entries, &|_| false)?;
+            let applied = self.apply_some(now, entries, &|_| false, IfIncompatible::Halt)?;
             if entries.last().is_none_or(|last| last.index <= applied.published.applied.index) {
                 return Ok(applied);
             }
@@ -249,7 +219,8 @@ impl Machine {
 
     /// Applies committed entries until they take too much memory, at least one, and publishes the
     /// new state. Entries that are already applied are skipped; the others must follow the applied
-    /// index without a gap. `is_awaited` says whether a caller waits for a request id.
+    /// index without a gap. `is_awaited` says whether a caller waits for a request id. In an open
+    /// cluster, an entry that cannot be applied as in etcd takes the state out of service.
     ///
     /// # Errors
     ///
@@ -260,11 +231,37 @@ impl Machine {
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
     ) -> Result<Applied, Halt> {
+        self.apply_some(now, entries, is_awaited, IfIncompatible::LeaveService)
+    }
+
+    /// Takes the state out of service, unless its cluster is closed.
+    ///
+    /// # Errors
+    ///
+    /// A [`Halt`]: the member must stop.
+    pub fn leave_service(&mut self, now: Time, why: String) -> Result<(), Halt> {
+        let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        let left = self.run_group(now, group, |work| {
+            work.leave_service(why);
+            Ok(Some(Results::default()))
+        });
+        left.map(drop)
+    }
+
+    fn apply_some(
+        &mut self,
+        now: Time,
+        entries: &[Entry],
+        is_awaited: &dyn Fn(u64) -> bool,
+        if_incompatible: IfIncompatible,
+    ) -> Result<Applied, Halt> {
         let applied = self.published.applied.index;
         let fresh = &entries[entries.partition_point(|entry| entry.index <= applied)..];
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
         self.run_group(now, group, |work| {
-            (!fresh.is_empty()).then(|| work.entries(fresh, is_awaited)).transpose()
+            (!fresh.is_empty())
+                .then(|| work.entries(fresh, is_awaited, if_incompatible))
+                .transpose()
         })
     }
 
@@ -286,7 +283,7 @@ impl Machine {
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
         let (applied, compacted_before, v2) = (work.position, work.compacted_before, work.v2);
         let (open_version, floor, doubts) = (work.open_version, work.floor, work.doubts);
-        let unlisted = group.unlisted().cloned();
+        let (unlisted, out_of_service) = (group.unlisted().cloned(), work.out_of_service);
         let (batch, store, heads) = group.finish();
         if results.is_some() {
             if planted!(EarlyAppliedIndex) {
@@ -312,6 +309,7 @@ impl Machine {
                 v2,
                 open_version,
                 floor,
+                out_of_service,
             });
         }
         self.heads = heads;
@@ -381,15 +379,6 @@ impl Machine {
     }
 }
 
-/// So many commands are decoded together, so that the processor can load their heads at once.
-const DECODED_AHEAD: usize = 16;
-
-/// The fields `completions` and `changes` of [`Applied`].
-type Results = (Vec<Completion>, Vec<(Index, bool)>);
-
-/// A request id, 0 if there is none, and the result of the request.
-type End = (u64, Result<Outcome, Refusal>);
-
 impl<'a> Work<'a> {
     /// The state before the first entry of a group.
     fn new(machine: &'a mut Machine, group: Group, now: Time) -> Self {
@@ -428,6 +417,7 @@ impl<'a> Work<'a> {
             v2: former.v2,
             open_version: former.open_version,
             floor: former.floor,
+            out_of_service: former.out_of_service.clone(),
             doubts: Vec::new(),
             ignored_alarm,
             events: Vec::new(),
@@ -437,144 +427,6 @@ impl<'a> Work<'a> {
             tally: Tally::default(),
         }
     }
-
-    /// Applies entries until the group is full.
-    fn entries(
-        &mut self,
-        fresh: &[Entry],
-        is_awaited: &dyn Fn(u64) -> bool,
-    ) -> Result<Results, Halt> {
-        let (mut completions, mut changes) = (Vec::with_capacity(fresh.len()), Vec::new());
-        let mut commands = Vec::with_capacity(fresh.len().min(DECODED_AHEAD));
-        for entries in fresh.chunks(DECODED_AHEAD) {
-            commands.clear();
-            commands.extend(entries.iter().map(|entry| match entry.kind {
-                EntryKind::Normal => decode(entry.data.clone()),
-                EntryKind::ConfChange | EntryKind::ConfChangeV2 => Ok(Command::default()),
-            }));
-            self.group.prefetch(commands.iter().flatten().filter_map(main_key));
-            for (entry, command) in entries.iter().zip(&commands) {
-                assert_eq!(entry.index, self.position.index.next(), "entries must be without gaps");
-                if entry.term != self.position.term {
-                    self.lessor.begin_term(self.now);
-                }
-                self.position = Position { term: entry.term, index: entry.index };
-                let end = self.entry(entry, command, is_awaited)?;
-                if entry.kind != EntryKind::Normal {
-                    changes.push((entry.index, end.as_ref().is_some_and(|(_, end)| end.is_ok())));
-                }
-                if let Some((request, result)) = end.filter(|(request, _)| *request != 0) {
-                    completions.push(Completion { index: entry.index, request, result });
-                }
-                if self.group.is_full(self.batch_bytes_max.saturating_sub(self.answered_bytes)) {
-                    return Ok((completions, changes));
-                }
-            }
-        }
-        Ok((completions, changes))
-    }
-
-    /// Applies one entry. Returns `None` for an empty one, and for a successful command without a
-    /// caller.
-    fn entry(
-        &mut self,
-        entry: &Entry,
-        command: &Result<Command, prost::DecodeError>,
-        is_awaited: &dyn Fn(u64) -> bool,
-    ) -> Result<Option<End>, Halt> {
-        match entry.kind {
-            EntryKind::Normal if entry.data.is_empty() => Ok(None),
-            EntryKind::Normal => {
-                let translated;
-                let command = match command {
-                    Ok(command) => command,
-                    Err(error) => match translate(entry, error)? {
-                        V2Effect::Command(command) => {
-                            translated = command;
-                            &*translated
-                        }
-                        V2Effect::Read => return Ok(None),
-                        V2Effect::Write(id, request) => {
-                            self.write_v2_as_etcd(*request)?;
-                            return Ok(
-                                (id != 0 && is_awaited(id)).then_some((id, Ok(Outcome::Done)))
-                            );
-                        }
-                    },
-                };
-                // The member stops before the entry takes effect. A newer version can then apply
-                // it.
-                check(raised_by(command), self.config.level)?;
-                let header = command.header.as_ref().map_or(0, |header| header.id);
-                let request = if header == 0 { command.id } else { header };
-                let is_wanted = request != 0 && is_awaited(request);
-                self.answering =
-                    if is_wanted { Answering::Collected(0) } else { Answering::Unwanted };
-                let result = self.command(command, &entry.data)?;
-                Ok((is_wanted || result.is_err()).then_some((request, result)))
-            }
-            EntryKind::ConfChange => {
-                let change = raftpb::ConfChange::decode(entry.data.clone())
-                    .map_err(|error| unreadable(entry, &error))?;
-                Ok(Some((change.id(), self.change(&change)?)))
-            }
-            // Members change one at a time, so no member proposes this kind of entry. If the log
-            // has one, every member refuses it.
-            EntryKind::ConfChangeV2 => Ok(Some((0, Err(Refusal::Unsupported)))),
-        }
-    }
-
-    fn change(&mut self, change: &raftpb::ConfChange) -> Result<Result<Outcome, Refusal>, Fault> {
-        let change = match MemberChange::read(change) {
-            Ok(change) => change,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        let limit = learner_limit(self.level, self.cluster_version, self.config.learners_max);
-        let state = (&mut self.members, &mut self.conf_state);
-        if let Err(refusal) = apply_change(change.clone(), state, self.group.tables_mut(), limit) {
-            return Ok(Err(refusal));
-        }
-        self.follow_v2_change(&change)?;
-        Ok(Ok(Outcome::Members(self.members.clone())))
-    }
-
-    fn proposals(&self) -> Vec<Command> {
-        // An alarm of any member already makes all members refuse commands that take space.
-        if !self.exceeded || self.alarms.any(AlarmType::Nospace) {
-            return Vec::new();
-        }
-        let alarm = Some(AlarmRequest {
-            action: AlarmAction::Activate.into(),
-            member_id: self.config.node.0,
-            alarm: AlarmType::Nospace.into(),
-        });
-        alloc::vec![Command { alarm, ..Command::default() }]
-    }
-}
-
-/// The key whose head a command most likely reads.
-fn main_key(command: &Command) -> Option<&[u8]> {
-    match &command.put {
-        Some(put) => Some(&put.key),
-        None => Some(&command.txn.as_ref()?.compare.first()?.key),
-    }
-}
-
-/// The effect of an entry that does not decode as a command. As in etcd, such an entry is a request
-/// of the v2 API.
-///
-/// This holds at every level, because a member can propose such a request just before the cluster
-/// is closed.
-#[cold]
-fn translate(entry: &Entry, error: &prost::DecodeError) -> Result<V2Effect, Halt> {
-    let request = V2Request::read(&entry.data).ok_or_else(|| unreadable(entry, error))?;
-    request.effect().map_err(|why| Halt::Incompatible { index: entry.index, why })
-}
-
-/// The fault for a malformed committed entry. The member must stop, because it would otherwise
-/// differ from the others.
-fn unreadable(entry: &Entry, error: &prost::DecodeError) -> Fault {
-    Fault::Corrupt { file: format!("log entry {}", entry.index), what: format!("{error}") }
 }
 
 fn read_common(view: &dyn View) -> Result<Option<CommonVersion>, Fault> {
@@ -583,17 +435,6 @@ fn read_common(view: &dyn View) -> Result<Option<CommonVersion>, Fault> {
     };
     let common = str::from_utf8(&text).ok().and_then(CommonVersion::read);
     common.map(Some).ok_or_else(|| damaged(CLUSTER, "the version cannot be read"))
-}
-
-fn read_open_version(view: &dyn View) -> Result<Option<Version>, Fault> {
-    let Some(text) = view.get(CLUSTER, OPEN)? else { return Ok(None) };
-    let version = str::from_utf8(&text).ok().and_then(|text| text.parse::<Version>().ok());
-    version.map(Some).ok_or_else(|| damaged(CLUSTER, "the open version cannot be read"))
-}
-
-/// Fails if this program does not know the level.
-pub(crate) fn check(level: Level, known: Level) -> Result<(), Halt> {
-    if level > known { Err(Halt::TooOld { level, known }) } else { Ok(()) }
 }
 
 impl fmt::Debug for Machine {

@@ -237,10 +237,15 @@ pub(crate) fn apply_change(
 }
 
 /// The most learners that a cluster with this level and version can have. etcd 3.4 and 3.5 always
-/// allow one, and all members must refuse the same changes.
+/// allow one, and all members must refuse the same changes. From [`Level::CORRECTED`] on, only the
+/// member that proposes a learner applies its limit, because the limits of members can differ.
 pub(crate) fn learner_limit(level: Level, version: Option<Version>, configured: usize) -> usize {
     let is_fixed = |version: Version| (Version::etcd(4)..Version::etcd(6)).contains(&version);
-    if level == Level::FIRST && version.is_some_and(is_fixed) { 1 } else { configured }
+    match level {
+        Level::FIRST if version.is_some_and(is_fixed) => 1,
+        _ if level >= Level::CORRECTED => usize::MAX,
+        _ => configured,
+    }
 }
 
 /// The members after an entry, given the members before it. Nothing is written. An entry that the

@@ -9,7 +9,8 @@
 //!
 //! **Applying** follows from the level, the cluster's version and the bytes of an entry. At
 //! [`Level::FIRST`](crate::Level::FIRST), every entry has the effect that it has in etcd of the
-//! cluster's version, or the machine [halts](crate::Halt::Incompatible) before it (`rules.rs`). A
+//! cluster's version (`rules.rs`). If this program cannot do that, a member goes [`OutOfService`],
+//! and a conversion [halts](crate::Halt::Incompatible) before the entry. A
 //! cluster of the first release cannot tell, because its log has no entry for which that matters.
 //!
 //! **Proposing** follows from a record in the engine, the
@@ -35,8 +36,10 @@ mod v2;
 
 pub use self::limits::Forbidden;
 pub use self::rules::incompatibility;
-pub use self::store_json::{StoreJson, read_store, read_v2, write_store};
-pub use self::transitions::{ClusterTransition, finish, reopen, seed, transition};
+pub use self::store_json::{StoreJson, read_store, read_store_without_data, read_v2, write_store};
+pub use self::transitions::{ClusterTransition, finish, remember_origin, reopen, seed, transition};
 pub use self::v2::{V2Content, is_refused_by_version, v2_changes};
 pub use crate::doubt::Doubt;
 pub use crate::etcd_v2::V2Request;
+pub use crate::out_of_service::OutOfService;
+pub use crate::undecoded::Undecoded;

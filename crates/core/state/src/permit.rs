@@ -9,15 +9,15 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::cell::RefCell;
 
-use auth::{Access, Auth, Caller};
+use auth::{Access, Auth, Caller, TreeOrder};
 use backend::{Fault, Step, View};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use units::{Index, LeaseId, planted};
 
 use crate::Command;
-use crate::level::Level;
-use crate::management::is_for_root;
+use crate::kinds::is_for_root;
+use crate::level::{Level, Version};
 use crate::outcome::Refusal;
 use crate::published::Published;
 use crate::tables::each_lease_key;
@@ -35,7 +35,8 @@ pub fn range(
     caller: Caller<'_>,
     request: &RangeRequest,
 ) -> Result<(), Refusal> {
-    Ok(published.auth.check(caller, Access::Read, &request.key, &request.range_end)?)
+    let keys = (&request.key[..], &request.range_end[..]);
+    Ok(published.auth.check_as_etcd(caller, Access::Read, keys, TreeOrder::ByKeyAndEnd)?)
 }
 
 /// Checks a transaction: the comparisons, and the operations of both branches.
@@ -114,10 +115,33 @@ struct Writer {
 /// the keys of all leases are checked again.
 const WRITERS_MAX: usize = 1 << 16;
 
-/// Checks a command, for the caller that its header names, by the rules of a level.
+/// The rules by which permissions are checked.
+#[derive(Clone, Copy)]
+pub(crate) enum Rules {
+    /// A permission with an empty key begins at the lowest key.
+    FromEmptyKey,
+    /// A reversed range needs only the permission for its key.
+    KeyOfReversedRange,
+    /// etcd's.
+    Etcd(TreeOrder),
+}
+
+impl Rules {
+    /// The rules of a cluster with this level and this open version.
+    pub(crate) fn of(level: Level, open_version: Option<Version>) -> Self {
+        match open_version {
+            Some(version) if version < Version::etcd(7) => Self::Etcd(TreeOrder::ByKey),
+            None if !level.has_imported_rules() => Self::FromEmptyKey,
+            None if level < Level::CORRECTED => Self::KeyOfReversedRange,
+            Some(_) | None => Self::Etcd(TreeOrder::ByKeyAndEnd),
+        }
+    }
+}
+
+/// Checks a command, for the caller that its header names.
 pub(crate) fn command(
     auth: &Auth,
-    level: Level,
+    rules: Rules,
     command: &Command,
     view: &dyn View,
     writers: &mut Writers,
@@ -127,7 +151,7 @@ pub(crate) fn command(
         None => ("", 0),
     };
     let check = Check::new(auth, Caller { user, revision }, view, writers);
-    settled(Check { level, ..check }.command(command))
+    settled(Check { rules, ..check }.command(command))
 }
 
 /// Why a check ends early.
@@ -162,9 +186,8 @@ struct Check<'a> {
     caller: Caller<'a>,
     view: &'a dyn View,
     writers: RefCell<&'a mut Writers>,
-    /// The level whose rules apply. Reads use the newest rules, because no other member repeats
-    /// their checks.
-    level: Level,
+    /// Reads use the newest rules, because no other member repeats their checks.
+    rules: Rules,
 }
 
 impl<'a> Check<'a> {
@@ -174,7 +197,13 @@ impl<'a> Check<'a> {
         view: &'a dyn View,
         writers: &'a mut Writers,
     ) -> Self {
-        Self { auth, caller, view, writers: RefCell::new(writers), level: Level::IMPORTED }
+        Self {
+            auth,
+            caller,
+            view,
+            writers: RefCell::new(writers),
+            rules: Rules::of(Level::NEWEST, None),
+        }
     }
 
     fn command(&self, command: &Command) -> Result<(), End> {
@@ -273,9 +302,11 @@ impl<'a> Check<'a> {
     }
 
     fn keys(&self, access: Access, key: &[u8], range_end: &[u8]) -> Result<(), End> {
-        if !self.level.has_imported_rules() {
-            return Ok(self.auth.check_from_empty_key(self.caller, access, key, range_end)?);
-        }
-        Ok(self.auth.check(self.caller, access, key, range_end)?)
+        let Self { auth, caller, .. } = *self;
+        Ok(match self.rules {
+            Rules::FromEmptyKey => auth.check_from_empty_key(caller, access, key, range_end),
+            Rules::KeyOfReversedRange => auth.check(caller, access, key, range_end),
+            Rules::Etcd(order) => auth.check_as_etcd(caller, access, (key, range_end), order),
+        }?)
     }
 }

@@ -1,21 +1,25 @@
 //! The published state, which readers use.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use auth::Auth;
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use mvcc::{Interval, Snapshot};
+use proto::OUT_OF_SERVICE;
 use proto::inspectpb::UsageRequest;
-use units::{ConfState, Position};
+use units::{ConfState, NodeId, Position, planted};
 use v2store::Summary;
 
 use crate::alarm::Alarms;
 use crate::attached::Attached;
-use crate::level::{Level, Version};
+use crate::level::{CommonVersion, Level, OLDEST, Version};
 use crate::limits::Limits;
-use crate::members::Members;
+use crate::members::{Member, Members};
+use crate::out_of_service::OutOfService;
 use crate::quota;
 
 /// The state after a group of entries. Any number of readers can use it on any thread. It does not
@@ -48,14 +52,75 @@ pub struct Published {
     pub(crate) v2: Summary,
     pub(crate) open_version: Option<Version>,
     pub(crate) floor: Option<Position>,
+    pub(crate) out_of_service: Option<Arc<OutOfService>>,
 }
 
 impl Published {
+    /// Whether the cluster was just founded, restored, converted or closed for etcd, so that its
+    /// leader may raise the level unasked. No release has one of these levels as its newest.
+    ///
+    /// A restored cluster with limits is not recognized.
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        self.cluster_version <= Some(OLDEST)
+            || [Level::LOADED, Level::V2, Level::MIGRATION].contains(&self.level)
+    }
+
+    /// Whether the keyspace is hashed as by releases up to 0.1.2, because they may be members.
+    /// Beside etcd, its hash matters more.
+    pub(crate) fn has_former_hash(&self) -> bool {
+        (Level(1)..Level::CORRECTED).contains(&self.level) && !self.is_new()
+    }
+
+    /// The version and the level that the cluster should have, given what each member knows; `None`
+    /// stands for a member that does not answer. Returns `None` if nothing has to change. Only a
+    /// downgrade lowers the version. The level is never lowered. An open cluster keeps both.
+    #[must_use]
+    pub fn agreed(&self, known: &[Option<CommonVersion>]) -> Option<CommonVersion> {
+        if self.open_version.is_some() {
+            return None;
+        }
+        // A member that does not answer may know only the current level, so nothing is raised then.
+        let all = known.iter().all(Option::is_some) || planted!(LevelUnasked);
+        let known = || known.iter().flatten().filter(|_| all);
+        let lowest = known().map(|one| one.version).min();
+        let lowest = lowest.map(Version::without_patch);
+        let version = match self.downgrade {
+            Some(target) if lowest.and_then(Version::previous) == Some(target) => target,
+            Some(_) => self.cluster_version.unwrap_or(OLDEST),
+            None => self.cluster_version.max(lowest).unwrap_or(OLDEST),
+        };
+        let level = known().map(|one| one.level).min().unwrap_or_default().max(self.level);
+        let is_new = self.cluster_version != Some(version) || self.level != level;
+        is_new.then_some(CommonVersion { version, level })
+    }
+
     /// The version that this member reports to etcd if the cluster is [open](crate::open); `None`
     /// if it is closed. This does not read the engine.
     #[must_use]
     pub fn open_version(&self) -> Option<Version> {
         self.open_version
+    }
+
+    /// Why the keys, leases and users of this state must not be served; `None` if they are right.
+    /// This does not read the engine.
+    #[must_use]
+    pub fn out_of_service(&self) -> Option<&OutOfService> {
+        self.out_of_service.as_deref()
+    }
+
+    /// The same for an operator, with the command that replaces the member `node`.
+    #[must_use]
+    pub fn out_of_service_notice(&self, node: NodeId) -> Option<String> {
+        let reason = self.out_of_service()?;
+        let is_other_voter = |member: &&Member| member.id != node.0 && !member.is_learner;
+        let others = self.members.current.values().filter(is_other_voter);
+        let urls: Vec<&str> = others.filter_map(|one| Some(&**one.client_urls.first()?)).collect();
+        Some(format!(
+            "{OUT_OF_SERVICE} {reason}; it still votes, so keep it running until you replace it: \
+             run `etcdctl --endpoints={} member remove {node}`, and add a member that runs etcd",
+            urls.join(",")
+        ))
     }
 
     /// The entry that has last closed or opened the cluster. A peer that lacks it must get a

@@ -164,17 +164,38 @@ pub fn hash_kv(
             ..HashKvResponse::default()
         }));
     }
-    hash(published, HashScope::Revision(revision))
+    if published.has_former_hash() {
+        return former_hash_kv(published, revision);
+    }
+    Ok(hashed(published, published.snapshot.reader().hash(HashScope::Revision(revision))?))
 }
 
-fn hash(published: &Published, scope: HashScope) -> Result<Result<HashKvResponse, Refusal>, Fault> {
-    let hash = published.snapshot.reader().hash(scope)?;
-    Ok(hash.map_err(Refusal::from).map(|hash| HashKvResponse {
+/// Like [`hash_kv`], by the rules of releases up to 0.1.2. Members use these rules for the checks
+/// among themselves, so that the result does not depend on their releases or on the level.
+///
+/// # Errors
+///
+/// A fault of the engine. The inner error is a revision that cannot be read.
+pub fn former_hash_kv(
+    published: &Published,
+    revision: Revision,
+) -> Result<Result<HashKvResponse, Refusal>, Fault> {
+    Ok(hashed(published, published.snapshot.reader().former_hash(HashScope::Revision(revision))?))
+}
+
+/// [`hash_kv`] or [`former_hash_kv`].
+pub type HashKv = fn(&Published, Revision) -> Result<Result<HashKvResponse, Refusal>, Fault>;
+
+fn hashed(
+    published: &Published,
+    hash: Result<mvcc::Hash, mvcc::Refused>,
+) -> Result<HashKvResponse, Refusal> {
+    hash.map_err(Refusal::from).map(|hash| HashKvResponse {
         header: header(published.snapshot.revision()),
         hash: hash.hash,
         compact_revision: hash.compacted.0,
         hash_revision: hash.revision.0,
-    }))
+    })
 }
 
 /// Hashes everything that is stored: the keyspace and its compacted revision, leases, members,
@@ -187,10 +208,11 @@ fn hash(published: &Published, scope: HashScope) -> Result<Result<HashKvResponse
 ///
 /// A fault of the engine. The inner error is a refusal to read the newest revision.
 pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
-    let keyspace = match published.snapshot.reader().hash(HashScope::Revision(Revision(0)))? {
-        Ok(hash) => hash,
-        Err(refused) => return Ok(Err(refused.into())),
-    };
+    let keyspace =
+        match published.snapshot.reader().former_hash(HashScope::Revision(Revision(0)))? {
+            Ok(hash) => hash,
+            Err(refused) => return Ok(Err(refused.into())),
+        };
     let mut crc = Crc32c::new();
     crc.update(&keyspace.hash.to_be_bytes());
     crc.update(&published.snapshot.compacted().0.to_be_bytes());
@@ -232,7 +254,10 @@ pub fn hash_compaction(
     former: Revision,
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
     let to = published.snapshot.compacted();
-    hash(published, HashScope::BeforeCompaction { former, to })
+    Ok(hashed(
+        published,
+        published.snapshot.reader().hash(HashScope::BeforeCompaction { former, to })?,
+    ))
 }
 
 /// The keys that are attached to a lease, in ascending order.

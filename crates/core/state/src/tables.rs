@@ -9,7 +9,9 @@
 //!   alarms           etcdserverpb.AlarmMember → empty, as in etcd's file
 //!   cluster          "clusterVersion" → text, as in etcd's file
 //!                    "downgrade"    → JSON, as in etcd's file
-//!                    "open"         → the version that is reported to etcd, as text
+//!                    "open"         → the version that is reported to etcd, as text; see also
+//!                                     `out_of_service.rs`
+//!                    "origin"       → the version of etcd from which the cluster came, as text
 //!                    "floor"        → term u64 BE · index u64 BE
 //!                    "v2Index"      → u64 BE, the index of etcd's v2 store, while open
 //!                    "quota/" · prefix → proto::limits::PrefixQuota, with its usage
@@ -67,6 +69,7 @@ pub(crate) const CONF_STATE: &[u8] = b"conf-state";
 pub(crate) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub(crate) const DOWNGRADE: &[u8] = b"downgrade";
 pub(crate) const OPEN: &[u8] = b"open";
+pub(crate) const ORIGIN: &[u8] = b"origin";
 pub(crate) const FLOOR: &[u8] = b"floor";
 pub(crate) const V2_INDEX: &[u8] = b"v2Index";
 pub(crate) const QUOTA: &[u8] = b"quota/";

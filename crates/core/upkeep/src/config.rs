@@ -34,6 +34,16 @@ pub struct Config {
     pub speaks_etcd: bool,
 }
 
+/// What a member tells its peers about its program.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Introduction {
+    /// Its release of etcdd.
+    pub release: String,
+    /// Whether it serves as a learner, so that it must not be promoted automatically.
+    pub is_replica: bool,
+}
+
 /// The pauses between the leader's checks of the cluster. `None` disables a check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checks {

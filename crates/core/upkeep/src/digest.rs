@@ -1,4 +1,4 @@
-//! The hash by which members compare their whole states for a repair.
+//! The hashes by which members compare their whole states for a repair, and their accounts.
 
 use alloc::format;
 use core::fmt;
@@ -7,8 +7,8 @@ use core::ops::ControlFlow;
 use backend::{Direction, Fault, Projection};
 use mvcc::{Interval, Walk};
 use prost::Message;
-use state::Published;
 use state::read::hash_all;
+use state::{Auth, Published};
 
 /// How many records a digest reads ahead. Even the largest ones then take less than 100 MB.
 const AHEAD: usize = 64;
@@ -54,6 +54,33 @@ impl Digest {
         let (term, index) = (state.applied.term.0, state.applied.index.0);
         Ok(Self { term, index, revision: revision.0, stored, served })
     }
+}
+
+/// A hash of users, roles and their revision. It leaves out passwords, because each member of etcd
+/// 3.4 hashes them differently, and the order of permissions, which depends on the build of etcd.
+pub(crate) fn accounts_digest(auth: &Auth) -> u32 {
+    let hash = |parts: &[&[u8]]| {
+        let append = |crc, part: &&[u8]| {
+            let crc = crc32c::crc32c_append(crc, &(part.len() as u64).to_be_bytes());
+            crc32c::crc32c_append(crc, part)
+        };
+        parts.iter().fold(0, append)
+    };
+    let mut sum = hash(&[&auth.revision().to_be_bytes(), &[u8::from(auth.is_enabled())]]);
+    let mut add = |parts: &[&[u8]]| sum = sum.wrapping_add(hash(parts));
+    for user in auth.users() {
+        add(&[b"user", user.as_bytes()]);
+        for role in auth.roles_of(user, user).unwrap_or_default() {
+            add(&[b"grant", user.as_bytes(), role.as_bytes()]);
+        }
+    }
+    for role in auth.roles() {
+        add(&[b"role", role.as_bytes()]);
+        for permission in auth.permissions_of(role, state::auth::ROOT).unwrap_or_default() {
+            add(&[b"permission", role.as_bytes(), &permission.encode_to_vec()]);
+        }
+    }
+    sum
 }
 
 impl fmt::Display for Digest {

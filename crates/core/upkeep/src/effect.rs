@@ -1,6 +1,7 @@
 //! The effects that [`Upkeep`](crate::Upkeep) requests from its owner.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -74,10 +75,15 @@ pub enum Task {
     /// End [`ReceiveCopy`](Self::ReceiveCopy) if it runs. Close and remove the second engine.
     DiscardCopy,
     /// Hash the published keyspace in the background, up to this revision or up to its newest one
-    /// if that is lower. The output is [`Output::Hashed`].
+    /// if that is lower. The output is [`Output::Hashed`], by the rules of
+    /// [`former_hash_kv`](state::read::former_hash_kv).
     Hash(Revision),
+    /// The same by etcd's rules.
+    HashAsEtcd(Revision),
     /// Wait for the [`Output::Hashed`] that the compaction to this revision has left.
     HashOfCompaction(Revision),
+    /// With the state machine's owner: take the state out of service for this reason.
+    LeaveService(String),
     /// Wait until the published state contains every write that is complete.
     Linearize,
     /// Make this learner a voter, as if an operator had requested it.

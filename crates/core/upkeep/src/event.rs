@@ -6,6 +6,7 @@ use state::Published;
 use state::open::ClusterTransition;
 use units::{NodeId, Revision, Term, Time};
 
+use crate::config::Introduction;
 use crate::effect::{Output, QuestionId, TaskId};
 use crate::error::TaskError;
 use crate::mark::Mark;
@@ -27,6 +28,9 @@ pub enum Event {
     },
     /// [`Task::HashOfCompaction`](crate::Task::HashOfCompaction) knows this revision from now on.
     CompactionHashed(Revision),
+    /// The member is about to serve clients in an open cluster, and waits for a comparison of its
+    /// data. [`Effect::Answer`](crate::Effect::Answer) follows exactly once.
+    Compare(QuestionId),
     /// A peer has connected or disconnected.
     Connection {
         /// The peer.
@@ -34,6 +38,8 @@ pub enum Event {
         /// Since when it is connected; `None` if it is not.
         since: Option<Time>,
     },
+    /// An entry was applied that some release of etcd applies differently.
+    Doubted,
     /// A task has ended.
     Finished {
         /// The task.
@@ -41,6 +47,8 @@ pub enum Event {
         /// Its result.
         result: Result<Output, TaskError>,
     },
+    /// What the member tells its peers about its program.
+    Introduced(Introduction),
     /// With a term, this member leads it and has applied all entries of earlier terms. With `None`,
     /// it does not.
     Leading(Option<Term>),
@@ -66,4 +74,21 @@ pub enum Event {
     /// A snapshot or a repair has replaced the data with this state. This replaces
     /// [`Applied`](Self::Applied).
     Replaced(Arc<Published>),
+    /// An operator asks about an upgrade. [`Effect::Answer`](crate::Effect::Answer) follows exactly
+    /// once, with `Releases` or a refusal.
+    Upgrade {
+        /// Identifies the request until it is answered.
+        id: QuestionId,
+        /// What the operator requests.
+        action: UpgradeAction,
+    },
+}
+
+/// What an operator requests about an upgrade.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpgradeAction {
+    /// Only ask the members for their releases.
+    Status,
+    /// Also raise the level, unless there are obstacles.
+    Finish,
 }

@@ -1,17 +1,18 @@
 //! What a member knows about itself and its cluster. Only events change it.
 
 use alloc::collections::BTreeMap;
-use core::ops::ControlFlow;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
 use core::time::Duration;
 
-use backend::{Direction, Projection};
-use mvcc::{Interval, Walk};
 use proto::etcdserverpb::AlarmType;
 use state::Published;
 use tracing::warn;
 use units::{NodeId, Term, Time};
 
-use crate::config::Config;
+use crate::config::{Config, Introduction};
+use crate::digest::accounts_digest;
 use crate::io::Io;
 
 /// What the events have told the machines.
@@ -19,7 +20,9 @@ pub(crate) struct Facts {
     pub(crate) config: Config,
     /// The newest state that was reported. It has no view, which would keep old files open.
     pub(crate) state: Published,
-    /// False if that state is of an open cluster, and is known to have no key.
+    /// False if that state is of an open cluster, and is known to have no key that etcd's hash
+    /// keeps. etcd's hash then depends on the progress of its compaction, and that of releases up
+    /// to 0.1.2 can differ from it.
     pub(crate) has_keys: bool,
     /// The term that this member leads, once it has applied all entries of earlier terms.
     pub(crate) leading: Option<Term>,
@@ -32,11 +35,17 @@ pub(crate) struct Facts {
     pub(crate) is_in_repair: bool,
     /// Whether members register themselves and expire, because the cluster has a journal.
     pub(crate) has_journal: bool,
+    /// In an open cluster, the digest of the users and roles in that state.
+    pub(crate) accounts: Option<u32>,
+    pub(crate) introduction: Introduction,
 }
 
 impl Facts {
     /// Takes a reported state, and reads what needs its view.
     pub(crate) fn learn(&mut self, state: &Published) {
+        if !Arc::ptr_eq(&self.state.auth, &state.auth) || self.accounts.is_none() {
+            self.accounts = state.open_version().map(|_| accounts_digest(&state.auth));
+        }
         self.state = state.closed();
         self.has_keys = !self.is_open() || has_keys(state);
         self.connected.retain(|id, _| !state.members.removed.contains(id));
@@ -57,6 +66,29 @@ impl Facts {
         self.state.open_version().is_some()
     }
 
+    /// Whether this member's data must not be used.
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        self.state.out_of_service().is_some()
+    }
+
+    /// The ids of the other members.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.members().filter(|id| *id != self.config.node)
+    }
+
+    /// Whether the member is a learner.
+    pub(crate) fn is_learner(&self, id: NodeId) -> bool {
+        self.state.conf_state.learners.contains(&id)
+    }
+
+    /// A member in a sentence.
+    pub(crate) fn called(&self, id: NodeId) -> String {
+        match self.state.members.current.get(&id).map_or("", |member| &member.name) {
+            "" => format!("member {id}"),
+            name => format!("member {id} ({name})"),
+        }
+    }
+
     /// The ids of all members, including this one.
     pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
         self.state.members.current.keys().copied()
@@ -70,15 +102,10 @@ impl Facts {
     }
 }
 
-/// Whether a key exists. The answer is true if the engine fails, so that no difference is excused.
+/// The answer is true if the engine fails, so that no difference is excused.
 fn has_keys(state: &Published) -> bool {
-    let walk = Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: 1 };
-    let (snapshot, mut any) = (&state.snapshot, false);
-    let scanned = snapshot.reader().scan(&Interval::all(), snapshot.revision(), walk, &mut |_| {
-        any = true;
-        ControlFlow::Break(())
-    });
-    scanned.inspect_err(|fault| warn!("error" = %fault, "failed to look for a key")).is_err() || any
+    let kept = state.snapshot.reader().keeps_any(state.snapshot.revision());
+    kept.inspect_err(|fault| warn!("error" = %fault, "failed to look for a key")).unwrap_or(true)
 }
 
 /// The pause between two rounds of one of the leader's checks.
@@ -100,7 +127,7 @@ impl Pause {
             let end = *self.0.get_or_insert(io.now + length);
             io.wait_until(end)?;
             self.0 = None;
-            if facts.leading.is_some() {
+            if facts.leading.is_some() && !facts.is_out_of_service() {
                 return facts.leading;
             }
         }

@@ -11,7 +11,9 @@
 //! | module | duty |
 //! |---|---|
 //! | `versions` | publishes the member's name; keeps the cluster's version and level |
+//! | `upgrade` | reports the members' releases, and raises the level for an operator |
 //! | `checks` | compares the hashes of all members, and raises the alarm CORRUPT |
+//! | `beside` | notices differences from etcd, follows its version, and hands over |
 //! | `migration` | closes a cluster that is open for etcd, and reopens it |
 //! | `promotion` | promotes learners that have caught up |
 //! | `repair` | replaces a member's data with a copy that a majority confirms |
@@ -27,7 +29,8 @@
 //!   member has no vote in that.
 //! - No answer contains keys, values or users, because a caller may be no member.
 //! - The cluster's version and level never exceed those of a member.
-//! - While the cluster is open for etcd, neither its version nor its level is proposed.
+//! - Only an operator raises the level of a cluster that is not new.
+//! - While the cluster is open for etcd, its level stays, and its version is that of etcd.
 //!
 //! # What it does not know
 //!
@@ -41,6 +44,7 @@
 
 extern crate alloc;
 
+mod beside;
 mod checks;
 mod config;
 mod digest;
@@ -57,14 +61,15 @@ pub mod question;
 mod repair;
 mod request_error;
 mod survey;
+mod upgrade;
 mod versions;
 
 pub use checks::COMPACTION_HASHES_MAX;
-pub use config::{Checks, Config};
+pub use config::{Checks, Config, Introduction};
 pub use digest::Digest;
 pub use effect::{Effect, Output, QuestionId, ReceivedCopy, Task, TaskId};
 pub use error::{RepairError, TaskError};
-pub use event::Event;
+pub use event::{Event, UpgradeAction};
 pub use machine::Upkeep;
 pub use mark::Mark;
 pub use promotion::HEALTHY_AFTER;

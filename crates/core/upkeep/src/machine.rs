@@ -1,6 +1,7 @@
 //! Passes events to the machines, and questions to the one that answers them.
 
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::mem;
@@ -8,8 +9,10 @@ use core::mem;
 use state::{CommonVersion, Level, Published};
 use units::{Index, Time};
 
+use crate::beside::{Comparisons, Following, Resignation};
 use crate::checks::{CompactionChecks, KeyspaceChecks, Sampling};
-use crate::config::Config;
+use crate::config::{Config, Introduction};
+use crate::digest::accounts_digest;
 use crate::effect::{Effect, Output, QuestionId, TaskId};
 use crate::error::RepairError;
 use crate::event::Event;
@@ -20,6 +23,8 @@ use crate::migration::{Migration, standing};
 use crate::promotion::Promotion;
 use crate::question::{Answer, Question, RepairAction, RepairStep, Roster};
 use crate::repair::{KeptStates, OnlineRepair, RepairRequests};
+use crate::request_error::RequestError;
+use crate::upgrade::Upgrades;
 use crate::versions::{Agreement, Downgrade, Publication};
 
 /// The upkeep of a running member.
@@ -34,6 +39,10 @@ pub struct Upkeep {
     sampling: Sampling,
     promotion: Promotion,
     migration: Migration,
+    upgrades: Upgrades,
+    comparisons: Comparisons,
+    following: Following,
+    resignation: Resignation,
     repair_requests: RepairRequests,
     repair: OnlineRepair,
     kept_states: KeptStates,
@@ -73,15 +82,21 @@ impl Upkeep {
                 replacements: 0,
                 is_in_repair: false,
                 has_journal: false,
+                accounts: state.open_version().map(|_| accounts_digest(&state.auth)),
+                introduction: Introduction::default(),
             },
             publication: Publication::Waiting(now),
-            agreement: Agreement::default(),
+            agreement: Agreement::new(state),
             downgrade: Downgrade::Pausing(Pause::default()),
             keyspace_checks: KeyspaceChecks::default(),
             compaction_checks: CompactionChecks::default(),
             sampling: Sampling::default(),
             promotion: Promotion::default(),
             migration: Migration::default(),
+            upgrades: Upgrades::default(),
+            comparisons: Comparisons::default(),
+            following: Following::Pausing(now),
+            resignation: Resignation::default(),
             repair_requests: RepairRequests::default(),
             repair: OnlineRepair::AT_START,
             kept_states: KeptStates::default(),
@@ -110,6 +125,12 @@ impl Upkeep {
             }
             Event::Asked { id, question } => self.open(Asker::Peer(id), question),
             Event::CompactionHashed(revision) => self.compaction_checks.add(revision),
+            Event::Compare(id) => self.comparisons.request(id),
+            Event::Doubted => self.comparisons.hurry(),
+            Event::Introduced(introduction) => self.facts.introduction = introduction,
+            Event::Upgrade { id, action } => {
+                self.upgrades.request(&mut self.io, &self.facts, id, action);
+            }
             Event::Connection { peer, since: Some(since) } => {
                 self.facts.connected.insert(peer, since);
             }
@@ -135,6 +156,7 @@ impl Upkeep {
                 self.facts.learn(&state);
                 self.facts.replacements += 1;
                 self.compaction_checks.clear();
+                self.comparisons.restart();
             }
         }
         self.handle_timeout(now);
@@ -185,6 +207,10 @@ impl Upkeep {
             .or_else(|| self.compaction_checks.advance(io, facts))
             .or_else(|| self.promotion.advance(io, facts, &mut self.keyspace_checks))
             .or_else(|| self.migration.advance(io, facts))
+            .or_else(|| self.upgrades.advance(io, facts))
+            .or_else(|| self.comparisons.advance(io, facts))
+            .or_else(|| self.following.advance(io, facts))
+            .or_else(|| self.resignation.advance(io, facts))
             .or_else(|| self.publication.advance(io, facts))
             .or_else(|| self.agreement.advance(io, facts))
             .or_else(|| self.downgrade.advance(io, facts))
@@ -230,7 +256,15 @@ impl Upkeep {
         let answer = match question {
             Question::Version(()) => Some(Answer::Version(supported.version.to_string())),
             Question::Level(()) => Some(Answer::Level(supported.level.0.into())),
-            Question::Standing(()) => Some(Answer::Standing(standing(&self.facts))),
+            Question::Release(()) => Some(Answer::Release(self.facts.introduction.release.clone())),
+            Question::Standing(()) => Some(match self.facts.state.out_of_service() {
+                // The reason can name a key.
+                Some(reason) => Answer::OutOfService(format!("since entry {}", reason.index)),
+                None => Answer::Standing(standing(&self.facts)),
+            }),
+            Question::Sample(_) if self.facts.is_out_of_service() => {
+                Some(RequestError::Unhealthy.into())
+            }
             Question::Sample(sample) => self.sampling.answer(&self.io, &self.facts, sample),
             Question::Repair(step) => {
                 let Ok(action) = RepairAction::try_from(step.action) else { return Reply::Never };

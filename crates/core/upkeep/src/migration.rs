@@ -11,8 +11,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use state::open::{ClusterTransition, finish, reopen};
-use state::{Level, Member, Members, Published, Refusal};
+use state::open::{ClusterTransition, finish, remember_origin, reopen};
+use state::{Level, Members, Published, Refusal, Version};
 use tracing::warn;
 use units::Time;
 
@@ -39,6 +39,8 @@ pub(crate) struct Migration(Option<Request>);
 struct Request {
     id: QuestionId,
     transition: ClusterTransition,
+    /// The version for which the cluster was open when the request began.
+    origin: Option<Version>,
     phase: Phase,
 }
 
@@ -53,6 +55,9 @@ enum Phase {
     Proposing(TaskId),
     /// The command is applied here, and the other members follow.
     Confirming(Polling),
+    /// The leader raises the level of a closed cluster. This is awaited until the time.
+    Raising(Time),
+    Remembering(TaskId),
 }
 
 /// What follows a phase.
@@ -78,7 +83,7 @@ impl Migration {
             io.effects.push_back(Effect::Answer { id, answer });
         } else {
             let phase = Phase::Linearizing(io.run(Task::Linearize));
-            self.0 = Some(Request { id, transition, phase });
+            self.0 = Some(Request { id, transition, origin: None, phase });
         }
     }
 
@@ -112,16 +117,22 @@ impl Request {
                 .map(|_| Step::Next(Phase::ReadingState(io.run(Task::ReportState), None))),
             Phase::ReadingState(task, state) => io.result(*task)?.and_then(|_| {
                 let state = state.take().expect("the task has reported a state");
+                self.origin = state.open_version();
                 examine(io.now, transition, &state)
             }),
             Phase::Surveying(members, obstacles, polling) => {
                 // After `finish`, a member can still have to apply the level that the others have.
                 let may_lag = opens && obstacles.is_empty();
-                let lags = |one: &MemberStanding| may_lag && !is_migration_level(one.level);
+                let lags = |one: &MemberStanding| match opens {
+                    true => may_lag && !is_migration_level(one.level),
+                    // It may not have applied the last change of users yet.
+                    false => has_other_accounts(one, facts.accounts),
+                };
                 let answers = polling.wait(io, members, lags)?;
                 let is_open = facts.is_open() || standings(&answers).any(|one| one.is_open);
-                obstacles.extend(members.current.iter().filter_map(|(id, member)| {
-                    obstacle(transition, member, answers.get(id).and_then(standing_in))
+                obstacles.extend(members.current.keys().filter_map(|id| {
+                    let why = obstacle_in(transition, answers.get(id), facts.accounts)?;
+                    Some(format!("{} {why}", facts.called(*id)))
                 }));
                 Ok(if !opens && !is_open {
                     // The cluster has the first level because some members run the first release.
@@ -152,8 +163,19 @@ impl Request {
                 if followed < members.current.len() {
                     warn!("some members have not confirmed that the cluster is closed or reopened");
                 }
-                Ok(Step::End(Answer::Done(())))
+                let raising = Step::Next(Phase::Raising(io.now + LAG_MAX));
+                Ok(if opens { Step::End(Answer::Done(())) } else { raising })
             }
+            Phase::Raising(until) => {
+                if facts.state.is_new() {
+                    io.wait_until(*until)?;
+                }
+                let origin = self.origin.filter(|_| facts.state.level >= Level::CORRECTED);
+                Ok(origin.map_or(Step::End(Answer::Done(())), |origin| {
+                    Step::Next(Phase::Remembering(io.propose_urgently(remember_origin(origin))))
+                }))
+            }
+            Phase::Remembering(task) => Ok(remembered(io.result(*task)?.err())),
         })
     }
 }
@@ -193,6 +215,8 @@ pub(crate) fn standing(facts: &Facts) -> MemberStanding {
         level: facts.state.level.0.into(),
         known_level: facts.config.supported.level.0.into(),
         speaks_etcd: facts.config.speaks_etcd,
+        is_replica: facts.introduction.is_replica,
+        accounts: facts.accounts,
     }
 }
 
@@ -225,13 +249,40 @@ fn is_reached(transition: &ClusterTransition, state: &Published) -> bool {
     }
 }
 
+/// The cluster is closed even if the former version is not stored.
+fn remembered(failure: Option<TaskError>) -> Step {
+    if let Some(error) = failure {
+        warn!("error" = %error, "failed to store the former version of etcd");
+    }
+    Step::End(Answer::Done(()))
+}
+
+fn has_other_accounts(member: &MemberStanding, own: Option<u32>) -> bool {
+    member.accounts.is_some() && member.accounts != own
+}
+
+/// Why a member with this answer prevents the transition. `accounts` are this member's.
+fn obstacle_in(
+    transition: &ClusterTransition,
+    answer: Option<&Result<Answer, TaskError>>,
+    accounts: Option<u32>,
+) -> Option<&'static str> {
+    let standing = answer.and_then(standing_in);
+    match (answer, &standing, transition) {
+        (Some(Ok(Answer::OutOfService(_))), ..) => Some("is out of service"),
+        (_, Some(one), ClusterTransition::Finish) if has_other_accounts(one, accounts) => {
+            Some("has other users or roles: see `etcdctl migrate status`")
+        }
+        _ => obstacle(transition, standing),
+    }
+}
+
 /// Why a member with this standing prevents the transition.
 fn obstacle(
     transition: &ClusterTransition,
-    member: &Member,
     standing: Option<MemberStanding>,
-) -> Option<String> {
-    let why = match (transition, standing) {
+) -> Option<&'static str> {
+    Some(match (transition, standing) {
         (ClusterTransition::Finish, None) => "runs etcd, or is not reachable",
         (ClusterTransition::Reopen(_), None) => "runs an older etcdd, or is not reachable",
         (_, Some(one)) if !is_migration_level(one.known_level) => "runs an older etcdd",
@@ -244,10 +295,6 @@ fn obstacle(
             "has not reached the command level of open clusters yet"
         }
         (_, Some(_)) => return None,
-    };
-    Some(match member.name.as_str() {
-        "" => format!("member {:x} {why}", member.id),
-        name => format!("member {:x} ({name}) {why}", member.id),
     })
 }
 
@@ -281,7 +328,6 @@ fn failure(error: TaskError) -> Answer {
 
 #[cfg(test)]
 mod tests {
-    use state::Version;
     use units::{Entry, EntryKind, Index, Term};
 
     use super::*;
@@ -289,39 +335,37 @@ mod tests {
 
     const VERSION: Version = Version { major: 3, minor: 6, patch: 0 };
 
-    const READY: MemberStanding =
-        MemberStanding { is_open: false, level: 7, known_level: 7, speaks_etcd: true };
-
-    fn reason(transition: &ClusterTransition, standing: Option<MemberStanding>) -> Option<String> {
-        let member = Member {
-            id: 0xab,
-            peer_urls: Vec::new(),
-            is_learner: false,
-            name: "one".into(),
-            client_urls: Vec::new(),
-        };
-        obstacle(transition, &member, standing)
-    }
+    const READY: MemberStanding = MemberStanding {
+        is_open: false,
+        level: 7,
+        known_level: 7,
+        speaks_etcd: true,
+        is_replica: false,
+        accounts: None,
+    };
 
     #[test]
     fn finishing_needs_only_an_answer_of_each_member() {
-        let silent = reason(&ClusterTransition::Finish, None);
-        assert_eq!(silent.as_deref(), Some("member ab (one) runs etcd, or is not reachable"));
+        let silent = obstacle(&ClusterTransition::Finish, None);
+        assert_eq!(silent, Some("runs etcd, or is not reachable"));
         let open = MemberStanding { is_open: true, level: 0, ..READY };
-        assert_eq!(reason(&ClusterTransition::Finish, Some(open)), None);
+        assert_eq!(obstacle(&ClusterTransition::Finish, Some(open)), None);
     }
 
     #[test]
     fn reopening_needs_the_level_and_the_protocol_on_each_member() {
         let transition = ClusterTransition::Reopen(VERSION);
-        assert_eq!(reason(&transition, Some(READY)), None);
+        assert_eq!(obstacle(&transition, Some(READY)), None);
         for (standing, words) in [
             (None, "not reachable"),
             (Some(MemberStanding { known_level: 6, ..READY }), "older etcdd"),
             (Some(MemberStanding { speaks_etcd: false, ..READY }), "transport-etcd"),
             (Some(MemberStanding { level: 0, ..READY }), "command level"),
         ] {
-            assert!(reason(&transition, standing).is_some_and(|it| it.contains(words)), "{words}");
+            assert!(
+                obstacle(&transition, standing).is_some_and(|it| it.contains(words)),
+                "{words}"
+            );
         }
     }
 

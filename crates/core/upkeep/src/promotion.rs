@@ -17,7 +17,8 @@ use crate::effect::{Output, Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
 use crate::io::Io;
-use crate::question::Question;
+use crate::question::{Answer, Question};
+use crate::survey::is_unknown;
 
 /// For how long a member must have been connected to count as healthy, as in etcd.
 pub const HEALTHY_AFTER: Duration = Duration::from_secs(5);
@@ -38,6 +39,8 @@ enum Phase {
     #[default]
     Choosing,
     ReadingStatus(TaskId),
+    /// A replica is never promoted.
+    AskingStanding(NodeId, TaskId),
     /// The learner must answer, because the connection to one that hangs stays open for a while.
     Probing(NodeId, TaskId),
     Comparing(NodeId),
@@ -55,7 +58,11 @@ impl Promotion {
     ) -> Option<()> {
         let next = match self.phase {
             Phase::Choosing => Ok(match self.candidates.pop() {
-                Some(id) => probe(io, facts, id, Phase::Probing),
+                Some(to) if facts.is_learner(to) => Phase::AskingStanding(
+                    to,
+                    io.run(Task::Ask { to, question: Question::Standing(()) }),
+                ),
+                Some(_) => Phase::Choosing,
                 None => {
                     self.pause.wait(io, facts, facts.config.checks.learners)?;
                     Phase::ReadingStatus(io.run(Task::Status))
@@ -65,6 +72,15 @@ impl Promotion {
                 self.find_candidates(facts, output);
                 Phase::Choosing
             }),
+            Phase::AskingStanding(id, task) => {
+                let answer = io.answer(task)?;
+                let may_vote = matches!(answer, Ok(Answer::Standing(one)) if !one.is_replica);
+                Ok(if may_vote || is_unknown(&answer) {
+                    probe(io, facts, id, Phase::Probing)
+                } else {
+                    Phase::Choosing
+                })
+            }
             Phase::Probing(id, task) => Ok(io.answer(task)?.map_or(Phase::Choosing, |_| {
                 checks.request();
                 Phase::Comparing(id)

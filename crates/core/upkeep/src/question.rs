@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::{Enumeration, Message, Oneof};
 use proto::etcdserverpb::HashKvResponse;
+use proto::upgradepb;
 use state::{Members, Refusal};
 use units::NodeId;
 
@@ -56,10 +57,13 @@ pub enum Question {
     /// Whether the member has found its journal's database full. Only members with a journal ask.
     #[prost(message, tag = "10")]
     JournalFull(()),
+    /// The member's release of etcdd. Neither etcd nor releases up to 0.1.2 answer.
+    #[prost(message, tag = "11")]
+    Release(()),
 }
 
 /// An answer to a [`Question`].
-#[derive(Clone, PartialEq, Eq, Oneof)]
+#[derive(Clone, PartialEq, Oneof)]
 #[non_exhaustive]
 pub enum Answer {
     /// The request failed. [`Answer::into_result`] knows the numbers.
@@ -108,6 +112,16 @@ pub enum Answer {
     /// Whether the journal's database is full.
     #[prost(bool, tag = "15")]
     JournalFull(bool),
+    /// Why the member is out of service. This replaces [`Standing`](Self::Standing), so that
+    /// releases up to 0.1.2 do not count the member as ready, either.
+    #[prost(string, tag = "16")]
+    OutOfService(String),
+    /// The member's release of etcdd.
+    #[prost(string, tag = "17")]
+    Release(String),
+    /// The releases of all members. Only an operator gets this answer.
+    #[prost(message, tag = "18")]
+    Releases(upgradepb::StatusResponse),
 }
 
 /// The answer to [`Question::Standing`].
@@ -125,6 +139,13 @@ pub struct MemberStanding {
     /// Whether the member's transport speaks etcd's protocol.
     #[prost(bool, tag = "4")]
     pub speaks_etcd: bool,
+    /// Whether the member serves as a learner, and is to stay one.
+    #[prost(bool, tag = "5")]
+    pub is_replica: bool,
+    /// A digest of users, roles and their revision, without passwords. Releases up to 0.1.2 send
+    /// none.
+    #[prost(fixed32, optional, tag = "6")]
+    pub accounts: Option<u32>,
 }
 
 /// What prevents an operator from closing or reopening a cluster.
@@ -294,13 +315,16 @@ pub(crate) fn copy_header(repair: u64) -> Bytes {
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     question: Option<Question>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Answered {
-    #[prost(oneof = "Answer", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(
+        oneof = "Answer",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+    )]
     answer: Option<Answer>,
 }
 
@@ -412,7 +436,7 @@ mod tests {
     fn standings_and_obstacles_are_decoded_as_they_were_sent() {
         assert_eq!(Question::from_wire(b"\x01\x4a\x00"), Some(Question::Standing(())));
         let standing =
-            MemberStanding { is_open: true, level: 0, known_level: 7, speaks_etcd: true };
+            MemberStanding { is_open: true, level: 0, known_level: 7, ..MemberStanding::default() };
         let obstacles = Obstacles { reasons: vec!["one".into(), "two".into()] };
         for answer in [Answer::Standing(standing), Answer::Prevented(obstacles)] {
             assert_eq!(Answer::from_wire(&answer.clone().into_wire()), Some(answer));

@@ -4,6 +4,8 @@ use alloc::collections::BTreeMap;
 use core::mem;
 use core::time::Duration;
 
+use state::{Level, Version};
+use transport::CallError;
 use units::{NodeId, Time};
 
 use crate::effect::{Task, TaskId};
@@ -18,6 +20,27 @@ const PATIENCE: Duration = Duration::from_secs(1_800);
 
 /// What each member has answered.
 pub(crate) type Answers = BTreeMap<NodeId, Result<Answer, TaskError>>;
+
+/// Whether a member's program does not know the question. A member that fails has another error.
+pub(crate) fn is_unknown(answer: &Result<Answer, TaskError>) -> bool {
+    matches!(answer, Err(TaskError::Call(CallError::NoAnswer)))
+}
+
+/// The version of etcd that a member implements; `None` if it has not answered.
+pub(crate) fn version(answers: &Answers, id: NodeId) -> Option<Version> {
+    match answers.get(&id)? {
+        Ok(Answer::Version(text)) => text.parse().ok(),
+        _ => None,
+    }
+}
+
+/// The highest command level that a member knows; `None` if the question has failed.
+pub(crate) fn level(answers: &Answers, id: NodeId) -> Option<Level> {
+    match answers.get(&id)? {
+        Ok(Answer::Level(level)) => Some(Level(u16::try_from(*level).unwrap_or(u16::MAX))),
+        answer => is_unknown(answer).then_some(Level::FIRST),
+    }
+}
 
 /// A question to several members.
 pub(crate) struct Survey {

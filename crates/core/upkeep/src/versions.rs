@@ -1,6 +1,6 @@
-//! Publishes this member's name and client URLs. The leader also keeps the cluster's version and
-//! command level at what all members support, and ends a downgrade. It does neither while the
-//! cluster is open for etcd.
+//! Publishes this member's name and client URLs. The leader also keeps the cluster's version at
+//! what all members support, raises the level of a new cluster, and ends a downgrade. It does none
+//! of this while the cluster is open for etcd.
 
 use alloc::format;
 use alloc::string::String;
@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use state::{Command, Common, Level, Published, Version, downgrade_to};
+use state::{Command, Common, Published, Version, downgrade_to};
 use tracing::{info, warn};
 use units::{NodeId, Term, Time, planted};
 
@@ -16,8 +16,8 @@ use crate::config::Config;
 use crate::effect::TaskId;
 use crate::facts::{Facts, Pause};
 use crate::io::Io;
-use crate::question::{Answer, Question};
-use crate::survey::{Answers, Survey};
+use crate::question::Question;
+use crate::survey::{Answers, Survey, is_unknown, level, version};
 
 /// How often the leader asks the members for their versions. etcd's value. In a new term, the first
 /// rounds follow sooner, because the members of a new cluster do not start at the same time.
@@ -25,6 +25,10 @@ const ASK_EVERY: Duration = Duration::from_secs(4);
 
 /// How long to wait after an attempt that failed.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// For so long after the last member of a restored cluster has started, the cluster counts as new.
+/// That is enough for some rounds of questions, and too short to replace a member's release.
+const RESTORED_FOR: Duration = Duration::from_secs(10);
 
 /// Whether this state contains the member with this name and these client URLs.
 #[must_use]
@@ -74,9 +78,13 @@ impl Publication {
     }
 }
 
-/// While this member leads, keeps the version and the level at the newest that all members support.
+/// While this member leads, keeps the version at the newest that all members support. In a new
+/// cluster, it does the same with the level.
 #[derive(Default)]
 pub(crate) struct Agreement {
+    restored: Restored,
+    /// Whether a member has not named its level in the last round.
+    has_missed_level: bool,
     /// The term of the last round.
     term: Term,
     /// The pause after it.
@@ -84,6 +92,16 @@ pub(crate) struct Agreement {
     /// The members that it has asked.
     asked: Vec<NodeId>,
     phase: AgreementPhase,
+}
+
+/// Whether this member has started on restored data, which can have the level of a release.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Restored {
+    #[default]
+    No,
+    /// Some members have not started yet.
+    Starting,
+    Until(Time),
 }
 
 #[derive(Default)]
@@ -98,7 +116,31 @@ enum AgreementPhase {
 }
 
 impl Agreement {
+    /// The machine of a member that starts with this state.
+    pub(crate) fn new(state: &Published) -> Self {
+        let members = &state.members.current;
+        // A restore stores the members without client URLs, in the first term.
+        let is_restored = state.applied.term == Term(1)
+            && !members.is_empty()
+            && members.values().all(|member| member.client_urls.is_empty());
+        let restored = if is_restored { Restored::Starting } else { Restored::No };
+        Self { restored, ..Self::default() }
+    }
+
+    /// Whether the level may be raised without an operator.
+    fn may_raise(&self, now: Time, facts: &Facts) -> bool {
+        facts.state.is_new()
+            || self.restored == Restored::Starting
+            || matches!(self.restored, Restored::Until(end) if now < end)
+    }
+
     pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+        if self.restored == Restored::Starting
+            && facts.state.members.current.values().all(|member| !member.client_urls.is_empty())
+        {
+            self.restored = Restored::Until(io.now + RESTORED_FOR);
+        }
+        let may_raise = self.may_raise(io.now, facts);
         self.phase = match &mut self.phase {
             AgreementPhase::Following => {
                 // A leader that is not ready may not have applied the present version and level.
@@ -113,7 +155,7 @@ impl Agreement {
             AgreementPhase::AskingVersions(survey) => {
                 let versions = survey.wait(io)?;
                 // If the level cannot be raised, the levels of the members do not matter.
-                let can_raise = facts.config.supported.level > facts.state.level;
+                let can_raise = may_raise && facts.config.supported.level > facts.state.level;
                 let asked =
                     facts.members().filter(|id| can_raise && version(&versions, *id).is_some());
                 let survey = Survey::begin(io, asked, Question::Level(()));
@@ -121,8 +163,14 @@ impl Agreement {
             }
             AgreementPhase::AskingLevels(versions, survey) => {
                 let levels = survey.wait(io)?;
+                // A lost connection looks like a member without levels, but hardly twice in a row.
+                let misses = levels.values().any(is_unknown);
+                let is_certain = mem::replace(&mut self.has_missed_level, misses) || !misses;
                 let supported = |id| {
-                    Some(Common { version: version(versions, id)?, level: level(&levels, id) })
+                    is_certain.then_some(())?;
+                    let is_asked = levels.contains_key(&id) && may_raise;
+                    let level = if is_asked { level(&levels, id)? } else { facts.state.level };
+                    Some(Common { version: version(versions, id)?, level })
                 };
                 // A member that was added during this round has not answered.
                 match facts.state.agreed(&facts.members().map(supported).collect::<Vec<_>>()) {
@@ -208,21 +256,5 @@ impl Downgrade {
         };
         *self = next.unwrap_or(Self::Pausing(Pause::default()));
         Some(())
-    }
-}
-
-/// The version of etcd that a member implements; `None` if it has not answered.
-fn version(answers: &Answers, id: NodeId) -> Option<Version> {
-    match answers.get(&id)? {
-        Ok(Answer::Version(text)) => text.parse().ok(),
-        _ => None,
-    }
-}
-
-/// The highest command level that a member knows; the first one if it has not answered.
-fn level(answers: &Answers, id: NodeId) -> Level {
-    match answers.get(&id) {
-        Some(Ok(Answer::Level(level))) => Level(u16::try_from(*level).unwrap_or(u16::MAX)),
-        _ => Level::FIRST,
     }
 }

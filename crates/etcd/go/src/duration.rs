@@ -25,6 +25,19 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_nanos(parse_nanoseconds(text)?.max(0).unsigned_abs()))
 }
 
+/// Like [`parse_duration`], but the text may begin with whole days, as in `7d` or `1d12h`. Go has
+/// no such unit, so this is only for settings that etcd lacks.
+///
+/// # Errors
+///
+/// As [`parse_duration`].
+pub fn parse_period(text: &str) -> Result<Duration, String> {
+    let split =
+        text.split_once('d').and_then(|(days, rest)| Some((days.parse::<u16>().ok()?, rest)));
+    let Some((days, rest)) = split else { return parse_duration(text) };
+    parse_duration(&format!("{}h{rest}", u32::from(days) * 24))
+}
+
 /// Reads a duration in nanoseconds. As in Go, it may be negative.
 ///
 /// # Errors

@@ -12,14 +12,16 @@ mod number;
 mod quote;
 mod size;
 mod system;
+mod time;
 
 #[cfg(test)]
 mod tests;
 
-pub use self::duration::{format_duration, parse_duration, parse_nanoseconds};
+pub use self::duration::{format_duration, parse_duration, parse_nanoseconds, parse_period};
 pub use self::number::{
     Base, NumberError, format_size, hex16, parse_bool, parse_int, parse_uint, parse_uint32,
 };
 pub use self::quote::{quote, quote_each, unquote};
 pub use self::size::parse_size;
 pub use self::system::system_words;
+pub use self::time::log_time;

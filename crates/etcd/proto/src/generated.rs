@@ -36,6 +36,13 @@ pub(crate) mod etcdd {
             include!(concat!(env!("OUT_DIR"), "/etcdd.repair.v1.rs"));
         }
     }
+
+    pub(crate) mod upgrade {
+        /// etcdd's own service for upgrades, package `etcdd.upgrade.v1`.
+        pub mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/etcdd.upgrade.v1.rs"));
+        }
+    }
 }
 
 /// Leases: the stored form, and the requests about them between members.

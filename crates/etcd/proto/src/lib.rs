@@ -30,6 +30,7 @@
 
 extern crate alloc;
 
+pub mod describe;
 mod gateway;
 mod generated;
 pub mod limits;
@@ -47,12 +48,13 @@ mod version;
 pub use gateway::DESCRIPTORS;
 pub use generated::etcdd::inspect::v1 as inspectpb;
 pub use generated::etcdd::repair::v1 as repairpb;
+pub use generated::etcdd::upgrade::v1 as upgradepb;
 pub use generated::{
     authpb, etcdserverpb, health, leasepb, membershippb, mvccpb, raftpb, snappb, v3electionpb,
     v3lockpb, walpb,
 };
-pub use method::Method;
-pub use migration::MigrationAction;
+pub use method::{Method, OwnMethod};
+pub use migration::{MigrationAction, OUT_OF_SERVICE, V2_DEPTH_MAX};
 pub use nesting::NESTING_MAX;
 pub use prefix::prefix_end;
 pub use reason::Reason;

@@ -83,13 +83,16 @@ pub struct PrefixQuota {
     /// The number of live keys.
     #[prost(uint64, tag = "5")]
     pub keys: u64,
+    /// Only in the log: the revision at which the proposer has counted `bytes` and `keys`, or 0.
+    #[prost(int64, tag = "6")]
+    pub counted_at: i64,
 }
 
 impl PrefixQuota {
     /// A quota without usage.
     #[must_use]
     pub fn new(prefix: impl Into<Bytes>, bytes_max: Option<u64>, keys_max: Option<u64>) -> Self {
-        Self { prefix: prefix.into(), bytes_max, keys_max, bytes: 0, keys: 0 }
+        Self { prefix: prefix.into(), bytes_max, keys_max, bytes: 0, keys: 0, counted_at: 0 }
     }
 }
 

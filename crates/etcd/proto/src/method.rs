@@ -1,23 +1,29 @@
-//! The methods of etcd's services, by their paths.
+//! The methods of all services, by their paths.
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
-impl Method {
-    /// The method with this HTTP path.
-    #[must_use]
-    pub fn of(path: &str) -> Option<Self> {
-        PATHS.iter().find(|(_, known)| *known == path).map(|(method, _)| *method)
-    }
+macro_rules! with_paths {
+    ($($methods:ident in $paths:ident),*) => {$(
+        impl $methods {
+            /// The method with this HTTP path.
+            #[must_use]
+            pub fn of(path: &str) -> Option<Self> {
+                $paths.iter().find(|(_, known)| *known == path).map(|(method, _)| *method)
+            }
 
-    /// The HTTP path of the method.
-    #[must_use]
-    pub fn path(self) -> &'static str {
-        let (_, path) = PATHS[self as usize];
-        path
-    }
+            /// The HTTP path of the method.
+            #[must_use]
+            pub fn path(self) -> &'static str {
+                let (_, path) = $paths[self as usize];
+                path
+            }
 
-    /// All methods.
-    pub fn all() -> impl Iterator<Item = Self> {
-        PATHS.iter().map(|(method, _)| *method)
-    }
+            /// All methods.
+            pub fn all() -> impl Iterator<Item = Self> {
+                $paths.iter().map(|(method, _)| *method)
+            }
+        }
+    )*};
 }
+
+with_paths!(Method in PATHS, OwnMethod in OWN_PATHS);

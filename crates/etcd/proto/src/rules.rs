@@ -29,6 +29,9 @@ pub enum ApplyRule {
     PermissionsInTransactions,
     /// Each of the alarms NOSPACE and CORRUPT stays in force when the other one begins or ends.
     SeparateAlarms,
+    /// A transaction writes nothing if one of its ranges fails. Without this rule, only the member
+    /// whose client waits refuses it.
+    RangesInTransactions,
 }
 
 impl ApplyRule {
@@ -50,6 +53,7 @@ impl ApplyRule {
             // 3.5.33 lacks it. The patches in between count as lacking it, which is the safe guess.
             Self::PermissionsDuringAlarms => [NEVER, 37, 0, 0],
             Self::PermissionsInTransactions => [44, 30, 11, 0],
+            Self::RangesInTransactions => [NEVER, NEVER, NEVER, 0],
             Self::SeparateAlarms => [NEVER, NEVER, 0, 0],
         };
         let patch = match (major, minor) {
@@ -71,6 +75,7 @@ impl fmt::Display for ApplyRule {
             Self::PermissionOrder => "may keep a role's former access after a narrower grant",
             Self::PermissionsDuringAlarms => "checks no permissions during an alarm",
             Self::PermissionsInTransactions => "does not check all permissions in transactions",
+            Self::RangesInTransactions => "refuses a failed transaction on one member only",
             Self::SeparateAlarms => "ignores an alarm when another one begins or ends",
         })
     }

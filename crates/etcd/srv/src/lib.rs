@@ -10,5 +10,7 @@
 
 mod domain;
 mod resolver;
+mod reverse;
 
 pub use domain::{Domain, Service, WeightedUrl};
+pub use reverse::reverse_names;

@@ -36,6 +36,9 @@ pub(crate) struct Record {
     pub(crate) weight: u16,
 }
 
+/// Takes the records of one type from an answer.
+type ReadAnswer<T> = fn(&Packet<'_>) -> io::Result<Vec<T>>;
+
 /// Name servers, and how they are asked.
 pub(crate) struct Resolver {
     servers: Vec<SocketAddr>,
@@ -72,7 +75,7 @@ impl Resolver {
         for candidate in self.candidates(name) {
             // A name that is too long has no records.
             let Ok(candidate) = Name::new(&candidate) else { continue };
-            match self.ask_any(&candidate) {
+            match self.ask_any(&candidate, TYPE::SRV, records) {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => return Ok(records),
                 Err(why) => failure = Some(why),
@@ -82,6 +85,18 @@ impl Resolver {
         Err(match failure {
             Some(why) => format!("lookup {name} on {why}"),
             None => format!("lookup {name}: no such host"),
+        })
+    }
+
+    /// The targets of the PTR records of a name.
+    pub(crate) fn pointers(&self, name: &str) -> Result<Vec<String>, String> {
+        let name = Name::new(name).map_err(|error| error.to_string())?;
+        self.ask_any(&name, TYPE::PTR, |answer| {
+            let targets = answer.answers.iter().filter_map(|record| match &record.rdata {
+                RData::PTR(target) => Some(target.to_string()),
+                _ => None,
+            });
+            Ok(targets.collect())
         })
     }
 
@@ -100,11 +115,16 @@ impl Resolver {
     }
 
     /// Asks one server after the other, until one knows whether the name has records.
-    fn ask_any(&self, name: &Name<'_>) -> Result<Vec<Record>, String> {
+    fn ask_any<T>(
+        &self,
+        name: &Name<'_>,
+        kind: TYPE,
+        read: ReadAnswer<T>,
+    ) -> Result<Vec<T>, String> {
         let mut failure = String::new();
         // The limit is that of resolv.conf(5).
         for server in (0..self.settings.attempts.clamp(1, 5)).flat_map(|_| &self.servers) {
-            failure = match self.ask(*server, name) {
+            failure = match self.ask(*server, name, kind, read) {
                 Ok(records) => return Ok(records),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     format!("{server}: i/o timeout")
@@ -115,16 +135,17 @@ impl Resolver {
         Err(failure)
     }
 
-    fn ask(&self, server: SocketAddr, name: &Name<'_>) -> io::Result<Vec<Record>> {
+    fn ask<T>(
+        &self,
+        server: SocketAddr,
+        name: &Name<'_>,
+        kind: TYPE,
+        read: ReadAnswer<T>,
+    ) -> io::Result<Vec<T>> {
         // The id must be unpredictable, so that answers are hard to forge. The hasher's keys are.
         let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
-        query.questions.push(Question::new(
-            name.clone(),
-            TYPE::SRV.into(),
-            CLASS::IN.into(),
-            false,
-        ));
+        query.questions.push(Question::new(name.clone(), kind.into(), CLASS::IN.into(), false));
         *query.opt_mut() =
             Some(OPT { opt_codes: Vec::new(), udp_packet_size: DATAGRAM_BYTES_MAX, version: 0 });
         let mut answer = self.exchange(server, &query)?;
@@ -148,7 +169,7 @@ impl Resolver {
             RCODE::NoError if answer.answers.is_empty() && !can_know => {
                 Err(io::Error::other("lame referral"))
             }
-            RCODE::NoError | RCODE::NameError => records(&answer),
+            RCODE::NoError | RCODE::NameError => read(&answer),
             _ => Err(misbehaving()),
         }
     }

@@ -47,12 +47,19 @@ async fn is_any_of(address: IpAddr, hosts: &[String]) -> bool {
             return true;
         }
     }
-    // A wildcard can only be compared with the name that the address has in reverse DNS.
-    let named = spawn_blocking(move || dns_lookup::lookup_addr(&address)).await;
-    let Ok(Ok(name)) = named else { return false };
-    let name = name.strip_suffix('.').unwrap_or(&name);
-    hosts.iter().any(|host| match host.strip_prefix('*') {
-        Some(suffix) => name.ends_with(suffix),
-        None => name == host,
-    })
+    // A wildcard can only be compared with the names that the address has in reverse DNS.
+    let hosts = hosts.to_vec();
+    let matches = move |name: &String| {
+        let name = name.strip_suffix('.').unwrap_or(name);
+        hosts.iter().any(|host| match host.strip_prefix('*') {
+            Some(suffix) => name.ends_with(suffix),
+            None => name == host,
+        })
+    };
+    // The C library knows further sources of names, but returns only one name.
+    let looking = spawn_blocking(move || {
+        dns_lookup::lookup_addr(&address).is_ok_and(|name| matches(&name))
+            || srv::reverse_names(address).is_ok_and(|names| names.iter().any(matches))
+    });
+    looking.await.unwrap_or(false)
 }

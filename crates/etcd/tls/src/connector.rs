@@ -16,6 +16,7 @@ use http::Uri;
 use http::uri::Scheme;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -28,6 +29,7 @@ use tokio::time;
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
+use crate::proxy::{ProxyRules, authority};
 use crate::reloading::Reloading;
 use crate::secured::Secured;
 use crate::verify::{HostCheck, OfServers, Refusal, Rules};
@@ -58,6 +60,7 @@ pub struct Connector {
     route: Route,
     server_name: Option<String>,
     host_check: HostCheck,
+    proxy: ProxyRules,
 }
 
 /// What a connection is opened to.
@@ -110,6 +113,7 @@ impl Connector {
             route: Route::Host,
             server_name,
             host_check: HostCheck::Required,
+            proxy: ProxyRules::default(),
         }
     }
 
@@ -132,6 +136,13 @@ impl Connector {
     #[must_use]
     pub fn with_unix_socket(self, path: impl Into<PathBuf>) -> Self {
         Self { route: Route::UnixSocket(path.into()), ..self }
+    }
+
+    /// As a service, connects through the proxy in `HTTPS_PROXY`, as etcd's client does. `NO_PROXY`
+    /// lists exceptions.
+    #[must_use]
+    pub fn with_proxy_of_environment(self) -> Self {
+        Self { proxy: ProxyRules::of_environment(), ..self }
     }
 
     /// Accepts a server's valid certificate for any host, as PostgreSQL's `verify-ca` does. That is
@@ -269,6 +280,18 @@ impl Connector {
             };
         }
         let port = uri.port_u16().unwrap_or(if is_secure { HTTPS_PORT } else { HTTP_PORT });
+        if let Some((proxy, server)) = self.proxy.proxy_for(host, port).zip(authority(host, port)) {
+            let direct = Self { proxy: ProxyRules::default(), ..self.clone() };
+            let mut tunnel = Tunnel::new(proxy.uri().clone(), direct);
+            if let Some(credentials) = proxy.basic_auth() {
+                tunnel = tunnel.with_auth(credentials.clone());
+            }
+            let stream = tunnel.call(server).await.map_err(|error| {
+                io::Error::other(format!("proxy {}: {}", proxy.uri(), crate::innermost(&error)))
+            })?;
+            let stream = stream.into_inner();
+            return if is_secure { boxed(self.over(stream, host).await) } else { Ok(stream) };
+        }
         if is_secure {
             boxed(self.connect(host, port).await)
         } else {

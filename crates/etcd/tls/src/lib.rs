@@ -46,6 +46,7 @@ mod error;
 mod expiry;
 mod names;
 mod protocol;
+mod proxy;
 mod read;
 mod reloading;
 mod secured;

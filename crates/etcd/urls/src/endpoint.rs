@@ -46,6 +46,8 @@ impl Target {
         if authority.is_empty() {
             return Err("the endpoint has no host");
         }
-        Ok(Self { uri: format!("{web}://{authority}"), socket: None })
+        // As in Go, a port without a host is on this machine.
+        let host = if authority.starts_with(':') { "localhost" } else { "" };
+        Ok(Self { uri: format!("{web}://{host}{authority}"), socket: None })
     }
 }

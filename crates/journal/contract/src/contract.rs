@@ -86,6 +86,16 @@ pub trait Journal: Send {
     /// [`Error::Fenced`] if the fence does not hold.
     fn trim(&mut self, fence: Fence) -> Result<Head, Error>;
 
+    /// For how many transactions another client of the engine has kept it from freeing old rows.
+    /// Writes get slower with this number.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    fn held_transactions(&mut self) -> Result<u64, Fault> {
+        Ok(0)
+    }
+
     /// Reports that no call is expected soon. A part closes its connection, because an engine has
     /// few of them for many clusters.
     fn rest(&mut self) {}

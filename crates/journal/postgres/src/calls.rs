@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use journal::{
@@ -35,6 +36,14 @@ const VACUUM: &str = "VACUUM etcdd_pieces, etcdd_batches";
 const WAITING: &str = "SELECT FROM pg_locks WHERE NOT granted \
     AND relation IN ('etcdd_pieces'::regclass, 'etcdd_batches'::regclass) \
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
+const HELD: &str = "SELECT coalesce(max(age(backend_xmin)), 0)::bigint AS held \
+    FROM pg_stat_activity WHERE datname = current_database()";
+
+/// A call that takes longer is reported. That is the default election timeout.
+const SLOW_CALL: Duration = Duration::from_secs(1);
+
+/// The time between two such reports.
+const REPORT_EVERY: Duration = Duration::from_secs(30);
 
 /// One connection to the journal of a cluster. Its calls block, so async code must not make them.
 pub struct Postgres {
@@ -42,6 +51,8 @@ pub struct Postgres {
     /// The session, and the number of its host.
     session: Option<(Session, usize)>,
     runtime: Option<Runtime>,
+    /// When a slow call was last reported.
+    reported: Option<Instant>,
 }
 
 /// The arguments of a function, after the cluster's name.
@@ -53,7 +64,7 @@ struct Arguments<'a> {
 
 impl Postgres {
     pub(crate) fn new(servers: Arc<Servers>) -> Self {
-        Self { servers, session: None, runtime: None }
+        Self { servers, session: None, runtime: None, reported: None }
     }
 
     /// Runs a call in the session, and connects before that if there is none.
@@ -67,8 +78,15 @@ impl Postgres {
             Some(open) => open,
             None => runtime.block_on(self.servers.connect())?,
         };
+        let began = Instant::now();
         let result = runtime.block_on(call(&mut session));
         if result.is_ok() {
+            let took = began.elapsed();
+            if took > SLOW_CALL && self.reported.is_none_or(|at| at.elapsed() > REPORT_EVERY) {
+                let journal = &self.servers.settings.url;
+                tracing::warn!(%journal, ?took, "the journal's database answers slowly");
+                self.reported = Some(Instant::now());
+            }
             self.session = Some((session, host));
         } else {
             self.servers.avoid(host);
@@ -183,6 +201,13 @@ impl Journal for Postgres {
         self.query(TRIM, &arguments)?;
         self.vacuum();
         Ok(head)
+    }
+
+    fn held_transactions(&mut self) -> Result<u64, Fault> {
+        let rows =
+            self.run(async |session: &mut Session| Ok(session.query(HELD, &[]).await?.value))?;
+        let held = rows.first().map(|row| rows::column::<i64>(row, "held")).transpose()?;
+        Ok(held.unwrap_or_default().max(0).unsigned_abs())
     }
 
     fn rest(&mut self) {

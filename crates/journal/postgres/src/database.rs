@@ -7,14 +7,15 @@ use std::{env, fmt};
 use crate::calls::Postgres;
 use crate::connect::Servers;
 use crate::settings::{BadSettings, Settings};
+use crate::url::Url;
 
 /// A database, and the name of a cluster in it. `Display` shows the URL without the password.
 #[derive(Clone)]
 pub struct Database(Arc<Servers>);
 
 impl Database {
-    /// Checks the settings and their files, but does not connect. The password comes from the URL
-    /// or from the file, and otherwise from the variable `PGPASSWORD`.
+    /// Checks the settings and their files, but does not connect. libpq's variables, such as
+    /// `PGPASSWORD`, and its files supply what the URL and the password file do not.
     ///
     /// # Errors
     ///
@@ -25,8 +26,12 @@ impl Database {
         cluster: &str,
         password_file: Option<&Path>,
     ) -> Result<Self, BadSettings> {
-        let settings = Settings::new(url, cluster, password_file, env::var_os("PGPASSWORD"))?;
-        Ok(Self(Arc::new(Servers::new(settings))))
+        let present = |name: &str| env::var(name).ok();
+        let former = |name: &str| present(name).filter(|_| !Url::is_locating(name));
+        let settings = Settings::new(url, cluster, password_file, &present)?;
+        // Settings that are invalid without the variables have never led to a cluster.
+        let former = Settings::new(url, cluster, password_file, &former).ok();
+        Ok(Self(Arc::new(Servers::new(settings, former))))
     }
 
     /// A journal that connects in its first call.

@@ -30,11 +30,13 @@ mod calls;
 mod connect;
 mod database;
 mod fault;
+mod password;
 mod rows;
 mod schema;
 mod secure;
 mod session;
 mod settings;
+mod socket;
 mod url;
 
 pub use calls::Postgres;

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use journal::{Fault, FaultKind};
 use tokio_postgres::Row;
+use tokio_postgres::types::Type;
 
 use crate::rows::column;
 use crate::session::Session;
@@ -51,6 +52,12 @@ pub(crate) async fn probe(session: &mut Session) -> Result<usize, Fault> {
     let version: Option<i64> = column(&single(session, VERSION).await?, "version")?;
     let version = version.and_then(|version| usize::try_from(version).ok());
     version.ok_or_else(|| Fault::new(FaultKind::Damaged, "etcdd_schema contains no version"))
+}
+
+/// Whether the tables, which must exist, have a cluster with this name.
+pub(crate) async fn has_cluster(session: &mut Session, name: &str) -> Result<bool, Fault> {
+    let query = "SELECT FROM etcdd_heads WHERE name = $1";
+    Ok(!session.query(query, &[(&name, Type::TEXT)]).await?.value.is_empty())
 }
 
 /// Brings the tables from this version to the present one. If they have it, no statement runs.

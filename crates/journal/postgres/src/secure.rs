@@ -1,33 +1,46 @@
 //! Our TLS for `tokio-postgres`, with channel binding.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use aws_lc_rs::digest::{self, SHA256, SHA384, SHA512};
-use tls::{Connector, Secured};
+use tls::{Connector, Names, Secured};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
+
+use crate::socket::Socket;
 
 /// Performs the handshake with one host, after the server has agreed to TLS.
 pub(crate) struct Encryption<'a> {
     pub(crate) connector: &'a Connector,
     pub(crate) host: &'a str,
+    pub(crate) checks_host: bool,
 }
 
 /// A connection with TLS.
-pub(crate) struct Encrypted(Secured<TcpStream>);
+pub(crate) struct Encrypted(Secured<Socket>);
 
-impl<'a> TlsConnect<TcpStream> for Encryption<'a> {
+impl<'a> TlsConnect<Socket> for Encryption<'a> {
     type Stream = Encrypted;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Encrypted>> + 'a>>;
 
-    fn connect(self, stream: TcpStream) -> Self::Future {
-        Box::pin(async move { self.connector.over(stream, self.host).await.map(Encrypted) })
+    fn connect(self, stream: Socket) -> Self::Future {
+        Box::pin(async move {
+            let secured = self.connector.over(stream, self.host).await?;
+            let certificate =
+                secured.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+            let names = certificate.and_then(|certificate| Names::of(certificate).ok());
+            if self.checks_host && !names.is_some_and(|names| is_valid_for(&names, self.host)) {
+                let why = format!("the server's certificate is not valid for {}", self.host);
+                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            }
+            Ok(Encrypted(secured))
+        })
     }
 }
 
@@ -70,6 +83,22 @@ impl AsyncWrite for Encrypted {
     }
 }
 
+/// As in libpq, the common name counts if no alternative name has the kind of the host.
+fn is_valid_for(names: &Names, host: &str) -> bool {
+    let matches = |pattern: &String| match pattern.strip_prefix("*.") {
+        Some(parent) => {
+            host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(parent))
+        }
+        None => pattern.eq_ignore_ascii_case(host),
+    };
+    let address = host.parse::<IpAddr>().ok();
+    let has_kind =
+        if address.is_some() { !names.addresses.is_empty() } else { !names.hosts.is_empty() };
+    address.is_some_and(|address| names.addresses.contains(&address))
+        || names.hosts.iter().any(matches)
+        || !has_kind && matches(&names.common_name)
+}
+
 /// The hash of a certificate by the function of its signature (RFC 5929, section 4.1). Returns
 /// `None` for other signatures than those of RSA and ECDSA with SHA-2.
 fn end_point(der: &[u8]) -> Option<Vec<u8>> {
@@ -81,4 +110,18 @@ fn end_point(der: &[u8]) -> Option<Vec<u8>> {
         _ => return None,
     };
     Some(digest::digest(algorithm, der).as_ref().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Names, is_valid_for};
+
+    #[test]
+    fn the_common_name_counts_only_without_alternative_names() {
+        let mut names = Names { common_name: "db.test".to_owned(), ..Names::default() };
+        assert!(is_valid_for(&names, "DB.test") && !is_valid_for(&names, "other.test"));
+        names.hosts.push("*.db.test".to_owned());
+        let hosts = ["db.test", "a.db.test", "a.b.db.test", "127.0.0.1"];
+        assert_eq!(hosts.map(|host| is_valid_for(&names, host)), [false, true, false, false]);
+    }
 }

@@ -6,7 +6,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use journal::{Fault, FaultKind};
-use tokio::net::TcpStream;
 use tokio::time;
 use tokio_postgres::error::{DbError, Severity};
 use tokio_postgres::types::{ToSql, Type};
@@ -14,6 +13,7 @@ use tokio_postgres::{AsyncMessage, Client, Connection, Row};
 
 use crate::fault;
 use crate::secure::Encrypted;
+use crate::socket::Socket;
 
 /// How long a statement may take. That is ample for a batch of some MiB, and a member finds a new
 /// primary soon after the old one has vanished. It exceeds `lock_timeout` in the schema.
@@ -25,7 +25,7 @@ pub(crate) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 /// A connection after its login. It must not be used after a fault.
 pub(crate) struct Session {
     client: Client,
-    connection: Connection<TcpStream, Encrypted>,
+    connection: Connection<Socket, Encrypted>,
 }
 
 /// The result of a statement that has succeeded.
@@ -36,7 +36,7 @@ pub(crate) struct Reply<T> {
 }
 
 impl Session {
-    pub(crate) fn new(client: Client, connection: Connection<TcpStream, Encrypted>) -> Self {
+    pub(crate) fn new(client: Client, connection: Connection<Socket, Encrypted>) -> Self {
         Self { client, connection }
     }
 
@@ -80,7 +80,7 @@ impl<T> Reply<T> {
 /// Polls a call and its connection together. The connection returns a warning before it passes on
 /// later messages, so a call cannot end before its warnings are known.
 async fn drive<T>(
-    connection: &mut Connection<TcpStream, Encrypted>,
+    connection: &mut Connection<Socket, Encrypted>,
     call: impl Future<Output = Result<T, tokio_postgres::Error>>,
 ) -> Result<Reply<T>, Fault> {
     let mut call = pin!(call);
@@ -108,7 +108,7 @@ fn may_concern_commit(notice: &DbError) -> bool {
 
 /// Is ready when the connection is lost.
 fn poll_connection(
-    connection: &mut Connection<TcpStream, Encrypted>,
+    connection: &mut Connection<Socket, Encrypted>,
     context: &mut Context<'_>,
     warning: &mut Option<String>,
 ) -> Poll<Fault> {

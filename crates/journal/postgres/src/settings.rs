@@ -1,19 +1,17 @@
-//! What the parameters of a URL mean, and where the password comes from.
+//! What the parameters of a URL mean.
 
-use std::ffi::OsString;
-use std::fs;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tls::{Connector, Pair};
+use tls::{Connector, Pair, Protocol};
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 
-use crate::url::Url;
+use crate::password::Password;
+use crate::url::{Environment, Url};
 
-/// How long one host may take to accept a login, unless the URL has `connect_timeout`. That leaves
-/// time to repeat a lost packet. A host that has vanished delays the next one by this time.
+/// How long one host may be silent during a login, unless the URL has `connect_timeout`. That
+/// leaves time to repeat a lost packet. A host that has vanished delays the next one by this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The longest name of a cluster, in bytes. Each row and each entry of an index contains the name.
@@ -47,71 +45,64 @@ pub(crate) struct Settings {
     /// The modes of TLS to try with one host, in order.
     pub(crate) modes: &'static [SslMode],
     pub(crate) connector: Connector,
+    /// Whether the server's certificate must be valid for its host.
+    pub(crate) checks_host: bool,
     pub(crate) connect_timeout: Duration,
 }
 
-pub(crate) enum Password {
-    Fixed(Option<Vec<u8>>),
-    File(PathBuf),
-}
-
 impl Settings {
-    /// `environment` is the value of `PGPASSWORD`.
     pub(crate) fn new(
         url: &str,
         cluster: &str,
         password_file: Option<&Path>,
-        environment: Option<OsString>,
+        environment: Environment<'_>,
     ) -> Result<Self, BadSettings> {
-        let url = Url::parse(url).map_err(BadSettings::Url)?;
+        let url = Url::parse(url, environment).map_err(BadSettings::Url)?;
         if cluster.is_empty() || cluster.len() > CLUSTER_BYTES_MAX || cluster.contains('\0') {
             return Err(BadSettings::Cluster);
         }
+        let (login, home) = (login(&url, environment)?, environment("HOME").map(PathBuf::from));
+        let listing = url.value("passfile").map(PathBuf::from);
+        let listing = listing.or_else(|| Some(home.as_ref()?.join(".pgpass")));
         let password = match (url.value("password"), password_file) {
             (Some(_), Some(_)) => {
                 return Err(invalid("it has a password, although a file with one is given"));
             }
             (Some(password), None) => Password::Fixed(Some(password.as_bytes().to_vec())),
             (None, Some(file)) => Password::File(file.to_owned()),
-            (None, None) => Password::Fixed(environment.map(OsString::into_vec)),
+            (None, None) => {
+                match (environment("PGPASSWORD").filter(|one| !one.is_empty()), listing) {
+                    (None, Some(file)) => {
+                        let names = [login.get_dbname(), login.get_user()];
+                        Password::Listed(
+                            file,
+                            names.map(|name| name.unwrap_or_default().to_owned()),
+                        )
+                    }
+                    (password, _) => Password::Fixed(password.map(String::into_bytes)),
+                }
+            }
         };
-        password.read().map_err(BadSettings::Password)?;
-        let connect_timeout = match url.value("connect_timeout").map(str::parse::<u16>) {
-            None => CONNECT_TIMEOUT,
-            Some(Ok(seconds @ 1..)) => Duration::from_secs(seconds.into()),
-            Some(_) => return Err(invalid("connect_timeout must be from 1 to 65535 seconds")),
-        };
-        let (modes, connector) = security(&url)?;
+        password.read(&url.hosts[0]).map_err(BadSettings::Password)?;
+        let connect_timeout =
+            match url.value("connect_timeout").map(|one| one.trim().parse::<i32>()) {
+                None => CONNECT_TIMEOUT,
+                // For libpq, this means no limit.
+                Some(Ok(..=0)) => Duration::from_secs(u16::MAX.into()),
+                Some(Ok(seconds)) => Duration::from_secs(seconds.unsigned_abs().into()),
+                Some(Err(_)) => return Err(invalid("connect_timeout must be a number of seconds")),
+            };
+        let (modes, connector, checks_host) = security(&url, home.as_deref())?;
         Ok(Self {
             cluster: cluster.to_owned(),
-            login: login(&url)?,
+            login,
             url,
             password,
             modes,
+            checks_host,
             connector: connector.with_connect_timeout(connect_timeout),
             connect_timeout,
         })
-    }
-}
-
-impl Password {
-    /// The present password. A file is read each time, so that it can be replaced.
-    pub(crate) fn read(&self) -> Result<Option<Vec<u8>>, String> {
-        match self {
-            Self::Fixed(password) => Ok(password.clone()),
-            Self::File(path) => {
-                let mut password = fs::read(path).map_err(|error| {
-                    format!(
-                        "the journal's password cannot be read from {}: {error}",
-                        path.display()
-                    )
-                })?;
-                while matches!(password.last(), Some(b'\r' | b'\n')) {
-                    password.pop();
-                }
-                Ok(Some(password))
-            }
-        }
     }
 }
 
@@ -119,8 +110,13 @@ fn invalid(why: &str) -> BadSettings {
     BadSettings::Url(why.to_owned())
 }
 
-fn login(url: &Url) -> Result<Config, BadSettings> {
-    let user = url.value("user").ok_or_else(|| invalid("it must name a user"))?;
+fn login(url: &Url, environment: Environment<'_>) -> Result<Config, BadSettings> {
+    let own = environment("USER");
+    let user =
+        url.value("user").or(own.as_deref()).ok_or_else(|| invalid("it must name a user"))?;
+    if !matches!(url.value("gssencmode"), None | Some("disable" | "prefer")) {
+        return Err(invalid("gssencmode must be disable or prefer, because there is no GSSAPI"));
+    }
     let binding = match url.value("channel_binding") {
         Some("disable") => ChannelBinding::Disable,
         Some("prefer") | None => ChannelBinding::Prefer,
@@ -132,12 +128,23 @@ fn login(url: &Url) -> Result<Config, BadSettings> {
     }
     let mut login = Config::new();
     login.user(user).dbname(url.value("dbname").unwrap_or(user)).channel_binding(binding);
-    login.application_name(url.value("application_name").unwrap_or("etcdd"));
+    let name = url.value("application_name").or(url.value("fallback_application_name"));
+    login.application_name(name.unwrap_or("etcdd"));
+    if let Some(options) = url.value("options") {
+        login.options(options);
+    }
     Ok(login)
 }
 
-/// Follows libpq, but reads no files from `~/.postgresql`.
-fn security(url: &Url) -> Result<(&'static [SslMode], Connector), BadSettings> {
+/// The modes to try, the connector, and whether the host is checked. This follows libpq.
+fn security(
+    url: &Url,
+    home: Option<&Path>,
+) -> Result<(&'static [SslMode], Connector, bool), BadSettings> {
+    let file = |parameter: &str, usual: &str| {
+        let usual = || Some(home?.join(".postgresql").join(usual)).filter(|path| path.exists());
+        url.value(parameter).map(PathBuf::from).or_else(usual)
+    };
     let root = url.value("sslrootcert");
     let is_system = root == Some("system");
     let mode = url.value("sslmode").unwrap_or(if is_system { "verify-full" } else { "prefer" });
@@ -156,38 +163,52 @@ fn security(url: &Url) -> Result<(&'static [SslMode], Connector), BadSettings> {
     if is_system && !checks_host {
         return Err(invalid("sslrootcert=system needs sslmode=verify-full"));
     }
+    let root = file("sslrootcert", "root.crt");
     if mode == "verify-ca" && root.is_none() {
         return Err(invalid("sslmode=verify-ca needs sslrootcert"));
     }
-    let client = match (url.value("sslcert"), url.value("sslkey")) {
-        (Some(certificate), Some(key)) => {
-            Some(Pair { certificate: certificate.into(), key: key.into() })
-        }
-        (None, None) => None,
+    let client = match (file("sslcert", "postgresql.crt"), file("sslkey", "postgresql.key")) {
+        (Some(certificate), Some(key)) => Some(Pair { certificate, key }),
+        (None, _) if url.value("sslkey").is_none() => None,
         _ => return Err(invalid("sslcert and sslkey need each other")),
     };
     let settings = tls::Settings {
         client,
-        trusted: root.filter(|_| !is_system).map(PathBuf::from),
         trusts_any_server: root.is_none() && !checks_host,
+        trusted: root.filter(|_| !is_system),
+        revoked: file("sslcrl", "root.crl"),
+        protocol: protocol(url)?,
         ..tls::Settings::default()
     };
     let connector = Connector::new(&settings, &[b"postgresql"]);
     if mode != "disable" {
         connector.config().map_err(|error| BadSettings::Tls(error.to_string()))?;
     }
-    Ok((modes, if checks_host { connector } else { connector.with_any_host() }))
+    // `secure` checks the host, because libpq has other rules for that than Go.
+    Ok((modes, connector.with_any_host(), checks_host))
+}
+
+fn protocol(url: &Url) -> Result<Protocol, BadSettings> {
+    let version = |parameter: &str| match url.value(parameter) {
+        None | Some("TLSv1" | "TLSv1.1") => String::new(),
+        Some(version) => version.replacen("TLSv", "TLS", 1),
+    };
+    let (min, max) = (version("ssl_min_protocol_version"), version("ssl_max_protocol_version"));
+    Protocol::of(&min, &max, &[]).map_err(|why| invalid(&format!("ssl_*_protocol_version: {why}")))
 }
 
 #[cfg(test)]
 mod tests {
     //! The sources of the password, and settings that are rejected.
 
+    use std::fs;
+
     use super::*;
 
     fn password(url: &str, file: Option<&Path>) -> Result<Vec<u8>, BadSettings> {
-        let settings = Settings::new(url, "a", file, Some("environment".into()))?;
-        Ok(settings.password.read().unwrap().unwrap())
+        let environment = |name: &str| (name == "PGPASSWORD").then(|| "environment".to_owned());
+        let settings = Settings::new(url, "a", file, &environment)?;
+        Ok(settings.password.read(&settings.url.hosts[0]).unwrap().unwrap())
     }
 
     #[test]
@@ -207,7 +228,8 @@ mod tests {
     fn wrong_parameters_are_named() {
         let wrong = [
             ("channel_binding=yes", "channel_binding"),
-            ("connect_timeout=0", "connect_timeout"),
+            ("connect_timeout=soon", "connect_timeout"),
+            ("gssencmode=require", "gssencmode"),
             ("sslcert=/a", "sslkey"),
             ("sslmode=on", "sslmode"),
             ("sslmode=verify-ca", "sslrootcert"),
@@ -225,7 +247,7 @@ mod tests {
     #[test]
     fn names_that_cannot_be_stored_are_rejected() {
         for name in ["", "a\0b", "a".repeat(CLUSTER_BYTES_MAX + 1).as_str()] {
-            let settings = Settings::new("postgres://a@one", name, None, None);
+            let settings = Settings::new("postgres://a@one", name, None, &|_| None);
             assert_eq!(settings.err(), Some(BadSettings::Cluster));
         }
     }

@@ -9,19 +9,58 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_enco
 
 const DEFAULT_PORT: u16 = 5432;
 
-const PARAMETERS: [&str; 11] = [
-    "application_name",
-    "channel_binding",
-    "connect_timeout",
-    "dbname",
-    "password",
-    "sslcert",
-    "sslkey",
-    "sslmode",
-    "sslrootcert",
-    "target_session_attrs",
-    "user",
+/// The parameters of libpq that have an effect, each with the variable that supplies its default.
+const PARAMETERS: [(&str, &str); 21] = [
+    ("application_name", "PGAPPNAME"),
+    ("channel_binding", "PGCHANNELBINDING"),
+    ("connect_timeout", "PGCONNECT_TIMEOUT"),
+    ("dbname", "PGDATABASE"),
+    ("fallback_application_name", ""),
+    ("gssencmode", "PGGSSENCMODE"),
+    ("host", "PGHOST"),
+    ("hostaddr", "PGHOSTADDR"),
+    ("options", "PGOPTIONS"),
+    ("passfile", "PGPASSFILE"),
+    ("password", ""),
+    ("port", "PGPORT"),
+    ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION"),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION"),
+    ("sslcert", "PGSSLCERT"),
+    ("sslcrl", "PGSSLCRL"),
+    ("sslkey", "PGSSLKEY"),
+    ("sslmode", "PGSSLMODE"),
+    ("sslrootcert", "PGSSLROOTCERT"),
+    ("target_session_attrs", "PGTARGETSESSIONATTRS"),
+    ("user", "PGUSER"),
 ];
+
+/// The parameters that are accepted without an effect. The timeout of statements notices a lost
+/// connection sooner than the kernel would.
+const WITHOUT_EFFECT: [&str; 13] = [
+    "client_encoding",
+    "gssdelegation",
+    "gsslib",
+    "keepalives",
+    "keepalives_count",
+    "keepalives_idle",
+    "keepalives_interval",
+    "krbsrvname",
+    "load_balance_hosts",
+    "sslcompression",
+    "sslnegotiation",
+    "sslsni",
+    "tcp_user_timeout",
+];
+
+/// The parameters that decide in which tables a cluster is. Releases up to 0.1.2 ignore their
+/// variables.
+const LOCATING: [&str; 4] = ["dbname", "hostaddr", "options", "port"];
+
+/// Where Debian's libpq looks for a socket if no host is named.
+const DEFAULT_SOCKET_FOLDER: &str = "/var/run/postgresql";
+
+/// Returns the value of a variable of the environment.
+pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The characters that are encoded in the values of a printed URL.
 const IN_VALUES: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'&').add(b'?').add(b'@');
@@ -36,21 +75,24 @@ pub(crate) struct Url {
     values: BTreeMap<&'static str, String>,
 }
 
-/// A server's name or address, and its port.
+/// A server's name, its address or the folder of its socket, and its port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) port: u16,
+    /// The address to connect to instead of the name.
+    pub(crate) address: Option<String>,
 }
 
 /// The URL without its password, for logs. Nothing of a malformed URL is shown.
 #[must_use]
 pub fn redact(url: &str) -> String {
-    Url::parse(url).map_or_else(|_| "(malformed URL)".to_owned(), |url| url.to_string())
+    Url::parse(url, &|_| None).map_or_else(|_| "(malformed URL)".to_owned(), |url| url.to_string())
 }
 
 impl Url {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    /// Reads a URL. The environment supplies the parameters that it lacks.
+    pub(crate) fn parse(text: &str, environment: Environment<'_>) -> Result<Self, String> {
         let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
         let rest = rest.ok_or("it must begin with postgres:// or postgresql://")?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -61,22 +103,60 @@ impl Url {
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
-        let hosts = hosts.split(',').map(Host::parse).collect::<Result<_, _>>()?;
-        let mut url = Self { hosts, values: BTreeMap::new() };
+        let hosts = hosts.split(',').map(split_port).collect::<Result<Vec<_>, _>>()?;
+        let (names, ports): (Vec<_>, Vec<_>) = hosts.into_iter().unzip();
+        let mut url = Self { hosts: Vec::new(), values: BTreeMap::new() };
         url.set("user", user)?;
         url.set("password", password)?;
         url.set("dbname", database)?;
-        for (pair, number) in query.split('&').filter(|pair| !pair.is_empty()).zip(1_u32..) {
-            let known = pair.split_once('=').and_then(|(name, value)| {
-                PARAMETERS.into_iter().find(|known| *known == name).map(|name| (name, value))
-            });
-            let (name, value) = known.ok_or_else(|| {
-                let names = PARAMETERS.join(", ");
-                format!("parameter {number} is not NAME=VALUE with one of the names {names}")
-            })?;
-            url.set(name, value)?;
+        url.set("host", &names.join(","))?;
+        if ports.iter().any(|port| !port.is_empty()) {
+            url.set("port", &ports.join(","))?;
         }
+        for (pair, number) in query.split('&').filter(|pair| !pair.is_empty()).zip(1_u32..) {
+            let (name, value) = pair.split_once('=').unwrap_or_default();
+            match PARAMETERS.into_iter().find(|(known, _)| *known == name) {
+                Some((name, _)) => url.set(name, value)?,
+                None if WITHOUT_EFFECT.contains(&name) => {}
+                None => {
+                    let names = PARAMETERS.map(|(name, _)| name).join(", ");
+                    return Err(format!(
+                        "parameter {number} is not NAME=VALUE with one of the names {names}"
+                    ));
+                }
+            }
+        }
+        for (name, variable) in PARAMETERS.into_iter().filter(|(_, one)| !one.is_empty()) {
+            if let Some(value) = environment(variable).filter(|value| !value.is_empty()) {
+                url.values.entry(name).or_insert(value);
+            }
+        }
+        url.hosts = url.take_hosts()?;
         Ok(url)
+    }
+
+    /// Whether this variable can change the tables that a URL leads to.
+    pub(crate) fn is_locating(variable: &str) -> bool {
+        PARAMETERS.iter().any(|(name, known)| *known == variable && LOCATING.contains(name))
+    }
+
+    /// Whether both URLs certainly lead to the same tables.
+    pub(crate) fn has_location_of(&self, other: &Self) -> bool {
+        self.hosts == other.hosts && LOCATING.iter().all(|one| self.value(one) == other.value(one))
+    }
+
+    /// One port applies to all hosts.
+    fn take_hosts(&mut self) -> Result<Vec<Host>, String> {
+        let addresses = self.value("hostaddr").map(str::to_owned);
+        let names = self.values.remove("host").or_else(|| addresses.clone()).unwrap_or_default();
+        let ports = self.values.remove("port").unwrap_or_default();
+        let (ports, count): (Vec<_>, _) = (ports.split(',').collect(), names.split(',').count());
+        if ports.len() != 1 && ports.len() != count {
+            return Err("there must be one port, or one for each host".to_owned());
+        }
+        let mut addresses = addresses.iter().flat_map(|all| all.split(','));
+        let hosts = names.split(',').zip(ports.into_iter().cycle());
+        hosts.map(|(name, port)| Host::new(name, port, addresses.next())).collect()
     }
 
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
@@ -95,22 +175,35 @@ impl Url {
 }
 
 impl Host {
-    fn parse(text: &str) -> Result<Self, String> {
-        let split = match text.strip_prefix('[') {
-            Some(rest) => rest.split_once(']'),
-            None => Some(text.split_at(text.find(':').unwrap_or(text.len()))),
-        };
+    fn new(name: &str, port: &str, address: Option<&str>) -> Result<Self, String> {
+        let name = if name.is_empty() { DEFAULT_SOCKET_FOLDER } else { name };
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._:".contains(letter);
-        let split = split.filter(|(name, _)| !name.is_empty() && name.chars().all(is_plain));
-        let (name, port) = split
-            .ok_or("each host must be a name or an address; Unix sockets are not supported")?;
-        let port = match port {
-            "" => Some(DEFAULT_PORT),
-            _ => port.strip_prefix(':').and_then(|port| port.parse::<u16>().ok()),
-        };
+        if !name.starts_with('/') && !name.chars().all(is_plain) {
+            return Err(BAD_HOST.to_owned());
+        }
+        let port = if port.is_empty() { Some(DEFAULT_PORT) } else { port.parse::<u16>().ok() };
         let port = port.filter(|port| *port > 0).ok_or("each port must be from 1 to 65535")?;
-        Ok(Self { name: name.to_owned(), port })
+        let address = address.filter(|address| !address.is_empty()).map(str::to_owned);
+        Ok(Self { name: name.to_owned(), port, address })
     }
+
+    /// The path of the server's Unix socket, if it is reached by one.
+    pub(crate) fn socket(&self) -> Option<String> {
+        let is_local = self.name.starts_with('/') && self.address.is_none();
+        is_local.then(|| format!("{}/.s.PGSQL.{}", self.name, self.port))
+    }
+}
+
+const BAD_HOST: &str = "each host must be a name, an address, or the folder of a Unix socket";
+
+/// The host and the port in `host:port` or `[address]:port`. Both may be empty.
+fn split_port(text: &str) -> Result<(&str, &str), String> {
+    let Some(rest) = text.strip_prefix('[') else {
+        return Ok(text.split_once(':').unwrap_or((text, "")));
+    };
+    let (address, rest) = rest.split_once(']').ok_or(BAD_HOST)?;
+    let port = if rest.is_empty() { Some(rest) } else { rest.strip_prefix(':') };
+    Ok((address, port.ok_or(BAD_HOST)?))
 }
 
 impl fmt::Display for Url {
@@ -136,7 +229,9 @@ impl fmt::Display for Url {
 
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.name.contains(':') {
+        if self.name.starts_with('/') {
+            write!(f, "{}:{}", utf8_percent_encode(&self.name, IN_NAMES), self.port)
+        } else if self.name.contains(':') {
             write!(f, "[{}]:{}", self.name, self.port)
         } else {
             write!(f, "{}:{}", self.name, self.port)
@@ -153,13 +248,31 @@ mod tests {
     #[test]
     fn a_url_is_decoded_and_printed_without_its_password() {
         let text = "postgresql://a%40b:p%2Fw:@x@one,[::1]:6432/d%20b?sslmode=require&sslkey=/k&";
-        let url = Url::parse(text).unwrap();
+        let url = Url::parse(text, &|_| None).unwrap();
         assert_eq!((url.value("user"), url.value("password")), (Some("a@b"), Some("p/w:@x")));
-        assert_eq!(url.hosts[1], Host { name: "::1".to_owned(), port: 6432 });
+        assert_eq!(url.hosts[1], Host { name: "::1".to_owned(), port: 6432, address: None });
         let printed = "postgres://a%40b@one:5432,[::1]:6432/d%20b?sslkey=/k&sslmode=require";
         assert_eq!(redact(text), printed);
         assert_eq!(redact(printed), printed);
         assert_eq!(redact("postgres://one?user=a&password=b"), "postgres://a@one:5432");
+    }
+
+    #[test]
+    fn hosts_and_parameters_are_those_of_libpq() {
+        let environment = |name: &str| match name {
+            "PGDATABASE" => Some("d".to_owned()),
+            "PGPORT" => Some("7".to_owned()),
+            _ => None,
+        };
+        for (text, meant) in [
+            ("postgres://a@%2Ftmp/b", "postgres://a@%2Ftmp:7/b"),
+            ("postgres:///b?host=/tmp&port=1", "postgres://%2Ftmp:1/b"),
+            ("postgres://", "postgres://%2Fvar%2Frun%2Fpostgresql:7/d"),
+            ("postgres://one:1,two", "postgres://one:1,two:5432/d"),
+            ("postgres://one,two?keepalives=1&sslsni=0", "postgres://one:7,two:7/d"),
+        ] {
+            assert_eq!(Url::parse(text, &environment).unwrap().to_string(), meant);
+        }
     }
 
     #[test]
@@ -168,10 +281,9 @@ mod tests {
             "host=one password=secret",
             "mysql://a:secret@one",
             "postgres://a:secret",
-            "postgres://a:secret@",
             "postgres://a:secret@one:0",
             "postgres://a:secret@[::1",
-            "postgres://a:secret@%2Ftmp",
+            "postgres://a:secret@one,two?port=1,2,3",
             "postgres://a:secret%00@one",
             "postgres://a:1/secret@one",
             "postgres://a:1?sslmode=secret@one",
@@ -179,7 +291,7 @@ mod tests {
             "postgres://one?password=a&secret=b",
         ];
         for text in malformed {
-            let why = Url::parse(text).err().expect(text);
+            let why = Url::parse(text, &|_| None).err().expect(text);
             assert!(!why.contains("secret"), "{why}");
             assert_eq!(redact(text), "(malformed URL)");
         }
@@ -192,7 +304,7 @@ mod tests {
             let mut rng = fastrand::Rng::with_seed(seed);
             let password: String = (0..5).map(|_| parts[rng.usize(..parts.len())]).collect();
             let text = format!("postgres://a:{password}@one/b?sslmode=require");
-            let shown = Url::parse(&text).map_or_else(|why| why, |url| url.to_string());
+            let shown = Url::parse(&text, &|_| None).map_or_else(|why| why, |url| url.to_string());
             assert!(!shown.contains("secret"), "{text}: {shown}");
         }
     }

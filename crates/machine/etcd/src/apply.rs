@@ -201,6 +201,13 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             }
             Request::KeepAlive { ticket, id } => self.renew(context, now, ticket, id)?,
             Request::Leases { ticket } => answer(ticket, Answer::Leases(self.machine.leases()))?,
+            Request::LeaveService(id, why) => {
+                self.machine.leave_service(now, why)?;
+                self.publish_state(context, &Arc::clone(self.machine.published()))?;
+                self.report_state(context);
+                self.renew_again(context)?;
+                context.notify_upkeep(upkeep::Event::Finished { id, result: Ok(Output::Done) });
+            }
             Request::Replace(id) => {
                 let result = self.replace(context)?.map(|()| Output::Done);
                 context.notify_upkeep(upkeep::Event::Finished { id, result });
@@ -238,6 +245,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
     /// Only the leader's lease deadlines count.
     fn set_leading(&mut self, context: &Self::Context, term: Option<Term>) -> Result<(), S> {
         match term {
+            Some(_) if self.machine.published().out_of_service().is_some() => return Ok(()),
             Some(term) => {
                 self.term = term;
                 self.machine.promote(context.time());
@@ -330,7 +338,7 @@ impl<S> EtcdMachine<S> {
             compacted_before,
             proposals,
             tokens,
-            doubts: _,
+            doubts,
             managed: _,
             tally: _,
         } = applied;
@@ -360,6 +368,9 @@ impl<S> EtcdMachine<S> {
         }
         self.publish_state(context, &published)?;
         self.report_group(context, mark, &former);
+        if !doubts.is_empty() {
+            context.notify_upkeep(upkeep::Event::Doubted);
+        }
         // A client that has its answer must find its write in the published state.
         context.carry_out(Effect::Completed(completions))?;
         for command in proposals {
@@ -429,6 +440,10 @@ impl<S> EtcdMachine<S> {
         context: &dyn Context<S>,
         published: &Arc<Published>,
     ) -> Result<(), S> {
+        // A member with wrong leases must neither renew nor revoke them.
+        if published.out_of_service().is_some() && self.machine.is_primary() {
+            self.machine.demote();
+        }
         let reads = self.deliver(context)?;
         context.carry_out(Effect::Publish(published))?;
         reads.into_iter().try_for_each(|read| context.carry_out(Effect::ReadChanges(read)))

@@ -45,8 +45,8 @@ pub trait Context<S> {
     fn notify_upkeep(&self, event: upkeep::Event);
 
     /// Carries out an effect of upkeep, without blocking. [`run_upkeep`](crate::run_upkeep) itself
-    /// passes on `AwaitIndex`, `HoldLog` and `ReleaseLog`, and the tasks `Replace`, `ReportState`
-    /// and `Status`.
+    /// passes on `AwaitIndex`, `HoldLog` and `ReleaseLog`, and the tasks `LeaveService`, `Replace`,
+    /// `ReportState` and `Status`.
     fn perform_upkeep(&self, effect: upkeep::Effect);
 
     /// Lets the copy of a repair [`replay`](crate::replay) the log up to `current`, durably

@@ -11,13 +11,18 @@ pub(crate) struct ClusterFacts {
     alarms: Arc<Alarms>,
     versions: (Option<Version>, Option<Version>, Level),
     open_version: Option<Version>,
+    /// The revision of users and roles, and whether they are enabled. Only in an open cluster.
+    accounts: Option<(u64, bool)>,
+    is_out_of_service: bool,
 }
 
 impl ClusterFacts {
     pub(crate) fn of(state: &Published) -> Self {
         let (members, alarms) = (Arc::clone(&state.members), Arc::clone(&state.alarms));
         let versions = (state.cluster_version, state.downgrade, state.level);
-        Self { members, alarms, versions, open_version: state.open_version() }
+        let (accounts, is_out_of_service) = (accounts(state), state.out_of_service().is_some());
+        let open_version = state.open_version();
+        Self { members, alarms, versions, open_version, accounts, is_out_of_service }
     }
 
     /// Whether a later state has other facts. States share what has not changed.
@@ -26,5 +31,11 @@ impl ClusterFacts {
             || !Arc::ptr_eq(&self.alarms, &state.alarms)
             || self.versions != (state.cluster_version, state.downgrade, state.level)
             || self.open_version != state.open_version()
+            || self.accounts != accounts(state)
+            || self.is_out_of_service != state.out_of_service().is_some()
     }
+}
+
+fn accounts(state: &Published) -> Option<(u64, bool)> {
+    state.open_version().map(|_| (state.auth.revision(), state.auth.is_enabled()))
 }

@@ -1,5 +1,6 @@
 //! Requests to one member's state machine, and their answers.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use node::Ticket;
@@ -24,6 +25,8 @@ pub enum Request {
         /// The request.
         ticket: Ticket,
     },
+    /// See [`upkeep::Task::LeaveService`].
+    LeaveService(TaskId, String),
     /// See [`upkeep::Task::Replace`].
     Replace(TaskId),
     /// See [`upkeep::Task::ReportState`].

@@ -53,6 +53,9 @@ pub fn run_upkeep<S, E>(
             Effect::AwaitIndex(index) => apply(Request::AwaitIndex(index)),
             Effect::HoldLog => order(OrderWork::HoldLog),
             Effect::ReleaseLog => order(OrderWork::ReleaseLog),
+            Effect::Run { id, task: Task::LeaveService(why) } => {
+                apply(Request::LeaveService(id, why))
+            }
             Effect::Run { id, task: Task::Replace } => apply(Request::Replace(id)),
             Effect::Run { id, task: Task::ReportState } => apply(Request::ReportState(id)),
             Effect::Run { id, task: Task::Status } => order(OrderWork::ReportStatus(id.0)),

@@ -20,7 +20,8 @@ pub(crate) struct Directory {
 
 impl Directory {
     pub(crate) fn new(files: Arc<dyn Files>, path: &Path) -> Self {
-        Self { files, path: path.to_path_buf() }
+        // A final slash would put the sibling inside the directory.
+        Self { files, path: path.components().collect() }
     }
 
     pub(crate) fn files(&self) -> &Arc<dyn Files> {

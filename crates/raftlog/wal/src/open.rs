@@ -144,7 +144,8 @@ fn remove_leftovers(directory: &Directory, stale: &[Name]) -> Result<(), Fault> 
         directory.remove(&name.to_string())?;
     }
     for name in directory.names()?.unwrap_or_default() {
-        if name.ends_with(".tmp") {
+        // Release 0.1.2 can leave a directory with the name `.tmp`.
+        if name.ends_with(".tmp") && name != ".tmp" {
             directory.remove(&name)?;
         }
     }

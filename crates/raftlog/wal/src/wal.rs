@@ -94,12 +94,12 @@ impl Wal {
         Ok(!Directory::new(Arc::clone(files), directory).segments()?.is_empty())
     }
 
-    /// Creates an empty log and opens it. The directory must be empty or not exist, and its parent
-    /// must exist. After a crash, the directory exists with its first segment, or not at all.
+    /// Creates an empty log and opens it. The directory's parent must exist. After a crash, the
+    /// directory has its first segment, or is as before.
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the directory is not empty, or a fault of the file system.
+    /// [`Fault::Foreign`] if the directory has other data, or a fault of the file system.
     pub fn create(
         files: Arc<dyn Files>,
         directory: &Path,
@@ -107,17 +107,27 @@ impl Wal {
         segment_bytes: u64,
     ) -> Result<Opened, Fault> {
         let directory = Directory::new(files, directory);
-        if directory.names()?.is_some_and(|names| !names.is_empty()) {
+        let names = directory.names()?;
+        let is_data = |name: &String| {
+            !(name.starts_with('.') || name.ends_with(".tmp") || name == "lost+found")
+        };
+        if names.iter().flatten().any(is_data) {
             return Err(directory.foreign("it is not empty"));
         }
-        let making = directory.with_suffix(".tmp");
-        making.make()?;
+        // An existing directory can be a mount point or a link, which no rename replaces.
+        let sibling = names.is_none().then(|| directory.with_suffix(".tmp"));
+        let making = sibling.as_ref().unwrap_or(&directory);
+        if let Some(sibling) = &sibling {
+            sibling.make()?;
+        }
         for name in making.names()?.unwrap_or_default() {
-            making.remove(&name)?;
+            if sibling.is_some() || name == PREPARED {
+                making.remove(&name)?;
+            }
         }
         let name = Name::FIRST;
-        let file = making.create(&name.to_string())?;
-        let mut segment = Segment::new(name, making.path().join(name.to_string()), file);
+        let mut segment =
+            Segment::new(name, making.path().join(PREPARED), making.create(PREPARED)?);
         segment.lock()?;
         segment.allocate(segment_bytes)?;
         let mut encoder = Encoder::new(0);
@@ -125,8 +135,11 @@ impl Wal {
         encoder.marker(&Marker::default());
         segment.write(encoder.bytes(), 0)?;
         segment.sync()?;
+        making.rename(PREPARED, name)?;
         making.sync()?;
-        making.take_place_of(&directory)?;
+        if let Some(sibling) = &sibling {
+            sibling.take_place_of(&directory)?;
+        }
         // `open` needs the lock that this handle holds.
         drop(segment);
         // `open` also makes the directory's new name durable.

@@ -50,6 +50,10 @@ impl Table {
     /// The checks that come before each handler.
     async fn admit(&self, method: Method, caller: &Caller) -> Result<(), Status> {
         self.gate(method, caller)?;
+        // No user can log in at such a member, and its status says how to replace it.
+        if method == Method::MaintenanceStatus && self.service.handle.is_out_of_service() {
+            return Ok(());
+        }
         if self.is_counted(method) {
             // Boxed, so that the futures of all calls stay small.
             Box::pin(self.service.count_call(caller)).await?;
@@ -60,7 +64,7 @@ impl Table {
     fn gate(&self, method: Method, caller: &Caller) -> Result<(), Status> {
         match self.origin {
             Origin::Client => self.service.gate(method, caller, &HeaderMap::new()),
-            Origin::Locks => Ok(()),
+            Origin::Locks => self.service.refuse_out_of_service(),
         }
     }
 

@@ -1,5 +1,5 @@
-//! When the server ends a client's stream: when the member stops, or when the cluster has no leader
-//! and the client asked to be told.
+//! When the server ends a client's stream: when the member stops or leaves service, or when the
+//! cluster has no leader and the client asked to be told.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +22,14 @@ const LOOKS: u32 = 3;
 pub(crate) struct Ends {
     stopping: watch::Receiver<bool>,
     leader_lost: watch::Receiver<()>,
+    out_of_service: watch::Receiver<bool>,
     _looking: Arc<Looking>,
 }
 
 /// The conditions that end one stream.
 pub(crate) struct StreamEnd {
     stopping: watch::Receiver<bool>,
+    out_of_service: watch::Receiver<bool>,
     /// `None` if the client did not ask to be told.
     leader_lost: Option<watch::Receiver<()>>,
 }
@@ -54,18 +56,22 @@ impl Ends {
     ) -> Self {
         let mut looks = Looks::default();
         let leader_lost = looks.leader_lost.subscribe();
+        let (service, out_of_service) = watch::channel(false);
         let looking = tokio::spawn(async move {
             loop {
                 time::sleep(election_timeout).await;
                 looks.check(|| handle.leading().leadership.leader.is_some());
+                let is_out = handle.is_out_of_service();
+                service.send_if_modified(|was_out| std::mem::replace(was_out, is_out) != is_out);
             }
         });
-        Self { stopping, leader_lost, _looking: Arc::new(Looking(looking)) }
+        Self { stopping, leader_lost, out_of_service, _looking: Arc::new(Looking(looking)) }
     }
 
     /// The conditions that end a stream of this caller.
     pub(crate) fn of(&self, caller: &Caller) -> StreamEnd {
-        StreamEnd::new(&self.stopping, caller.requires_leader.then_some(&self.leader_lost))
+        let leader_lost = caller.requires_leader.then_some(&self.leader_lost);
+        StreamEnd::new(&self.stopping, &self.out_of_service, leader_lost)
     }
 }
 
@@ -80,17 +86,21 @@ impl Looks {
 }
 
 impl StreamEnd {
-    fn new(stopping: &watch::Receiver<bool>, leader_lost: Option<&watch::Receiver<()>>) -> Self {
+    fn new(
+        stopping: &watch::Receiver<bool>,
+        out_of_service: &watch::Receiver<bool>,
+        leader_lost: Option<&watch::Receiver<()>>,
+    ) -> Self {
         let mut leader_lost = leader_lost.cloned();
         if let Some(lost) = &mut leader_lost {
             drop(lost.borrow_and_update());
         }
-        Self { stopping: stopping.clone(), leader_lost }
+        Self { stopping: stopping.clone(), out_of_service: out_of_service.clone(), leader_lost }
     }
 
     /// Waits until the stream must end, and returns the reason.
     pub(crate) async fn wait(&mut self) -> Status {
-        let Self { stopping, leader_lost } = self;
+        let Self { stopping, out_of_service, leader_lost } = self;
         let lost = async {
             let lost = leader_lost.as_mut()?;
             lost.changed().await.ok()?;
@@ -101,6 +111,9 @@ impl StreamEnd {
         tokio::select! {
             true = async { stopping.wait_for(|stopping| *stopping).await.is_ok() } => {
                 error::stopped()
+            }
+            true = async { out_of_service.wait_for(|is_out| *is_out).await.is_ok() } => {
+                error::out_of_service()
             }
             Some(()) = lost => error::no_leader(),
             // The senders are gone.
@@ -126,10 +139,10 @@ mod tests {
         let (_stop, stopping) = watch::channel(false);
         let mut looks = Looks::default();
         let leader_lost = looks.leader_lost.subscribe();
-        let open = || StreamEnd::new(&stopping, Some(&leader_lost));
+        let open = || StreamEnd::new(&stopping, &stopping, Some(&leader_lost));
         let reason = |end: &mut StreamEnd| Some(end.wait().now_or_never()?.message().to_owned());
         let no_leader = Some(error::no_leader().message().to_owned());
-        let (mut early, mut indifferent) = (open(), StreamEnd::new(&stopping, None));
+        let (mut early, mut indifferent) = (open(), StreamEnd::new(&stopping, &stopping, None));
         for _ in 0..LOOKS {
             assert_eq!(reason(&mut early), None);
             looks.check(|| false);

@@ -100,7 +100,12 @@ others! {
         Unknown "etcdserver: request timed out, leader transfer took too long",
     limits_need_upgrade =>
         FailedPrecondition "etcdd: quotas and limits need command level 8: upgrade all members, \
-                            and start or remove those that are down",
+                            and run `etcdctl upgrade finish`",
+    needs_upgrade =>
+        FailedPrecondition "etcdserver: not capable: the cluster's command level is too low: \
+                            upgrade all members, and run `etcdctl upgrade finish`",
+    // The only text after which Go's client repeats every call at another member.
+    no_connection => Unavailable "there is no connection available",
     no_password =>
         Unknown "auth: authentication failed, password was given for no password user",
     not_primary_lessor => Unknown "not a primary lessor",
@@ -300,8 +305,16 @@ pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> 
     }
 }
 
+/// The refusal of a member whose data is wrong.
+pub(crate) fn out_of_service() -> Status {
+    Status::unavailable(format!("{}: see `etcdctl endpoint status`", proto::OUT_OF_SERVICE))
+}
+
 /// Like [`of_proposal`], but names a fault of the journal.
 pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
+    if error == host::Error::NotCapable && handle.peek(|state| state.open_version().is_none()) {
+        return needs_upgrade();
+    }
     of_journal(handle, error).unwrap_or_else(|| of_proposal(error))
 }
 

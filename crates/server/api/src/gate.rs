@@ -8,6 +8,9 @@ use tonic::Status;
 
 use crate::{calls, error};
 
+/// Go's client sends its version in this header.
+pub(crate) const GO_CLIENT_HEADER: &str = "client-api-version";
+
 /// The member's state, as far as it decides which calls are accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Standing {
@@ -28,7 +31,7 @@ pub(crate) fn admit(
     if standing.is_learner && !calls::is_for_learners(method) {
         return Err(error::not_supported_for_learner());
     }
-    let version = metadata(headers, "client-api-version");
+    let version = metadata(headers, GO_CLIENT_HEADER);
     if version.is_some_and(|version| std::str::from_utf8(version.as_bytes()).is_err()) {
         return Err(error::invalid_client_api_version());
     }

@@ -184,6 +184,9 @@ impl Service {
 
     async fn holds(&self, check: Check) -> Result<(), String> {
         match check {
+            Check::DataCorruption | Check::LinearizableRead if self.handle.is_out_of_service() => {
+                Err(error::out_of_service().message().to_owned())
+            }
             Check::DataCorruption => {
                 let is_corrupt = self.handle.published().alarms.any(AlarmType::Corrupt);
                 if is_corrupt { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
@@ -199,6 +202,11 @@ impl Service {
 
     /// Why the member is unhealthy, in the words of `/health`; `None` if it is healthy.
     async fn health_problem(&self, query: &Query) -> Option<String> {
+        // Older kubelets use the serializable check for liveness, and a restart would cost a vote.
+        let is_serializable = query.values("serializable").next() == Some("true");
+        if self.handle.is_out_of_service() {
+            return (!is_serializable).then(|| error::out_of_service().message().to_owned());
+        }
         let alarms = Arc::clone(&self.handle.published().alarms);
         for alarm in alarms.of(AlarmType::None) {
             let name =
@@ -207,10 +215,8 @@ impl Service {
                 return Some(format!("ALARM {name}"));
             }
         }
-        let freshness = match query.values("serializable").next() {
-            Some("true") => Freshness::Serializable,
-            _ => Freshness::Linearizable,
-        };
+        let freshness =
+            if is_serializable { Freshness::Serializable } else { Freshness::Linearizable };
         // The page needs no login, so it names only the kind of the fault.
         if freshness == Freshness::Linearizable
             && let Some(fault) = self.handle.journal_refusal()

@@ -62,6 +62,7 @@ mod slow;
 mod snapshot;
 mod tenants;
 mod turns;
+mod upgrade;
 mod users;
 mod v2;
 mod watch;

@@ -50,13 +50,20 @@ impl Service {
     }
 
     async fn change_limits(&self, caller: &Caller, argument: &str) -> Result<(), Status> {
-        let change =
+        let mut change =
             LimitChange::from_argument(argument).ok_or_else(error::wrong_limit_argument)?;
         if !change.is_valid() {
             return Err(Status::invalid_argument(format!(
                 "etcdd: a prefix can have up to {NAME_BYTES_MAX} bytes, and the name of a user 1 \
                  to {NAME_BYTES_MAX}"
             )));
+        }
+        if let LimitChange::SetQuota(quota) = change {
+            let flow = self.queues.flow(caller, "");
+            let counted = self.read_for(flow, move |state| {
+                state.limits().counted(&state.snapshot.reader(), &quota).map(Ok)
+            });
+            change = LimitChange::SetQuota(counted.await?);
         }
         let header = self.identify(caller).await?.header();
         let command = Command { header, ..state::change_limits(&change) };

@@ -47,6 +47,7 @@ impl Service {
         let status = self.handle.status().await.map_err(error::of_host)?.consensus;
         let (size, in_use) = self.sizes(&published);
         let mut errors = errors(status.leader, &published);
+        errors.extend(published.out_of_service_notice(self.handle.identity().node));
         errors.extend(self.handle.journal_fault().map(|fault| fault.to_string()));
         Ok(StatusResponse {
             header: Some(self.header()),

@@ -60,6 +60,13 @@ impl Api {
         self
     }
 
+    /// The same API, whose metrics name no users and no prefixes.
+    #[must_use]
+    pub fn without_tenant_metrics(mut self) -> Self {
+        self.0.hides_tenants = true;
+        self
+    }
+
     /// The same API with locks and elections. `over` makes them from the member's other services.
     /// Without this, their calls are not supported.
     #[must_use]
@@ -113,7 +120,7 @@ impl Api {
     }
 
     fn table(&self, origin: Origin) -> Services {
-        Services::of(Arc::new(Table { service: self.0.clone(), origin }))
+        Services::with_upgrade_of(Arc::new(Table { service: self.0.clone(), origin }))
     }
 }
 

@@ -75,7 +75,9 @@ pub(crate) async fn metrics_text(service: &Service) -> String {
     }
     service.more_metrics.iter().for_each(|show| show(&mut page));
     service.monitor.show(&mut page);
-    service.tenants.show(&service.handle.published().limits().list(), &mut page);
+    if !service.hides_tenants {
+        service.tenants.show(&service.handle.published().limits().list(), &mut page);
+    }
     service.facts.show(&mut page);
     add_process(&mut page);
     drop(scrape);

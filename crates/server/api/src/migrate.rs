@@ -45,14 +45,23 @@ impl Service {
                 String::new()
             }
             Some(MigrationAction::Reopen) => {
-                let version = cluster_version(&request.version);
-                let version = version.ok_or_else(error::wrong_etcd_version)?;
+                let version = match request.version.as_str() {
+                    "" => self.version_to_reopen().await?,
+                    text => cluster_version(text).ok_or_else(error::wrong_etcd_version)?,
+                };
                 self.migrate(ClusterTransition::Reopen(version)).await?;
                 short(version)
             }
             Some(_) => return Err(error::unknown_action()),
         };
         Ok(DowngradeResponse { header: Some(self.header()), version })
+    }
+
+    /// The version of etcd for which the cluster is or was open, or else the newest.
+    async fn version_to_reopen(&self) -> Result<Version, Status> {
+        self.linearize().await?;
+        let origin = self.glance(|state| Ok(Ok(state.open_version().or(state.origin()?))))?;
+        Ok(origin.unwrap_or(self.handle.config().version.without_patch()))
     }
 
     async fn migration_status(&self) -> Value {

@@ -67,6 +67,8 @@ pub(crate) struct Service {
     pub(crate) options: Options,
     /// Whether this member answers all calls while it is a learner.
     pub(crate) learner_serves: bool,
+    /// Whether the metrics leave out users and prefixes.
+    pub(crate) hides_tenants: bool,
     pub(crate) ends: Ends,
     pub(crate) logins: Arc<Logins>,
     /// Answers the calls for locks and elections.
@@ -102,6 +104,7 @@ impl Service {
             handle,
             options,
             learner_serves: false,
+            hides_tenants: false,
             ends,
             logins,
             locks,
@@ -123,10 +126,22 @@ impl Service {
         caller: &Caller,
         headers: &HeaderMap,
     ) -> Result<(), Status> {
+        if self.handle.is_out_of_service() {
+            return match method {
+                Method::MaintenanceStatus => Ok(()),
+                _ if headers.contains_key(gate::GO_CLIENT_HEADER) => Err(error::no_connection()),
+                _ => self.refuse_out_of_service(),
+            };
+        }
         // The leader is read only for a caller that requires one, because that takes a lock.
         let has_leader = !caller.requires_leader || self.leader().is_some();
         let standing = gate::Standing { has_leader, is_learner: self.refuses_as_learner() };
         gate::admit(method, caller, headers, standing)
+    }
+
+    /// Refuses a call if the data of this member is wrong.
+    pub(crate) fn refuse_out_of_service(&self) -> Result<(), Status> {
+        if self.handle.is_out_of_service() { Err(error::out_of_service()) } else { Ok(()) }
     }
 
     /// Whether this member is a learner.

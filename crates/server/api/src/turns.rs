@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use budget::{Grant, Purpose};
+use budget::{Exhausted, Grant, Purpose};
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use prost::Message;
@@ -242,8 +242,7 @@ impl Service {
             let more = tried.bytes.saturating_mul(GROWTH).min(bytes_max);
             // The largest size varies with the connections. A little more is not worth an attempt.
             if more > largest && tried.bytes + tried.bytes / SPARED_FRACTION > largest {
-                let why = memory.refuse(purpose, more.saturating_mul(copies));
-                return Err(services::exhausted(why));
+                return self.admit_beyond(flow, collected, tried, largest).await;
             }
             (more.min(largest), more.min(largest))
         };
@@ -252,6 +251,33 @@ impl Service {
             Ok(grant) => ((turn, grant), wanted),
             Err(_) => (self.with_memory(flow, turn, purpose, least * copies).await?, least),
         };
+        Ok(Admitted { turn, grant, allowance: Allowance::new(None, bytes) })
+    }
+
+    /// Admits a read that needs more than the `largest` grant has room for, if the caches leave
+    /// that much unused. It takes that grant first, so that only one such read runs at a time.
+    async fn admit_beyond(
+        &self,
+        flow: Flow,
+        collected: Collected,
+        tried: Allowance,
+        largest: usize,
+    ) -> Result<Admitted, Status> {
+        let (memory, Collected { purpose, copies, bytes_max }) = (self.handle.memory(), collected);
+        let turn = self.long_turn(flow).await?;
+        let (turn, mut grant) = self.with_memory(flow, turn, purpose, largest * copies).await?;
+        let unused = memory.unused_bytes();
+        let bytes = ((unused - unused / SPARED_FRACTION) / copies).min(bytes_max);
+        if bytes <= tried.bytes + tried.bytes / SPARED_FRACTION && bytes < bytes_max {
+            let Exhausted { bytes, limit, .. } =
+                memory.count_refusal(purpose, tried.bytes * copies);
+            return Err(Status::resource_exhausted(format!(
+                "etcdserver: not enough memory: more than {bytes} bytes are needed (purpose: {}), \
+                 and --memory-limit is {limit} bytes; request less at once, or raise the limit",
+                purpose.name()
+            )));
+        }
+        grant.resize(bytes * copies);
         Ok(Admitted { turn, grant, allowance: Allowance::new(None, bytes) })
     }
 

@@ -78,6 +78,7 @@ impl Store for MemberStore {
         caller: &Caller,
         basic: Option<&Basic>,
     ) -> Result<Box<dyn Session>, Failure> {
+        self.0.service.refuse_out_of_service()?;
         let rights = Rights::of(&self.0.service, caller, basic).await?;
         Ok(Box::new(MemberSession { shared: Arc::clone(&self.0), caller: caller.clone(), rights }))
     }

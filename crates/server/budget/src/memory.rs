@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
-use std::{fmt, mem};
+use std::{fmt, fs, mem};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::purpose::{Exhausted, Purpose};
-use crate::shares::Shares;
+use crate::shares::{PROGRAM_BYTES, Shares};
 
 /// Grants up to this size may use the reserve. Nearly all requests and answers are smaller.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -222,6 +222,17 @@ impl Memory {
     #[must_use]
     pub fn largest_grant(&self) -> usize {
         self.0.shares.work - 2 * self.0.reserve()
+    }
+
+    /// The bytes by which the process is below its limit at the moment, because caches and the
+    /// allocator rarely fill their shares. 0 if the system does not report them.
+    #[must_use]
+    pub fn unused_bytes(&self) -> usize {
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let row = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
+        let kib = row.and_then(|row| row.split_whitespace().next()?.parse::<u64>().ok());
+        let unused = kib.map_or(0, |kib| self.0.limit.saturating_sub(kib << 10));
+        usize::try_from(unused).unwrap_or(usize::MAX).saturating_sub(PROGRAM_BYTES)
     }
 
     /// The share of leases. They stay as long as their clients want, so most of the memory for work

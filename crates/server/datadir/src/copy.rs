@@ -9,8 +9,9 @@ use std::path::Path;
 use bolt::digest;
 use home::Lockable;
 use raftlog::Identity;
-use state::Machine;
-use state::database::{CONSISTENT_INDEX, META, TERM, set_members};
+use state::database::{CONSISTENT_INDEX, META, OpenState, TERM, set_members};
+use state::open::V2Content;
+use state::{Machine, Members, Version};
 use units::{Index, Position, Term};
 
 use crate::convert::{LastState, Stopped, check_keeps};
@@ -61,6 +62,26 @@ impl StateCopy {
         let backend =
             database.load(&on_disk(parts)?, &Target::begin(scratch, &[])?, &mut |_| {})?;
         set_members(&*backend, &members, applied)?;
+        Ok(Self { machine: machine::open(&backend, LEARNERS_MAX)?, identity: None })
+    }
+
+    /// Loads a snapshot of etcd as a member of an open cluster would.
+    ///
+    /// # Errors
+    ///
+    /// As [`of_snapshot`](Self::of_snapshot), and if such a member would refuse the data.
+    pub fn beside_etcd(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
+        let database = Database::open(file)?;
+        let version = database.file().cluster_version()?;
+        let state = OpenState {
+            members: Members::default(),
+            applied: Position::default(),
+            version,
+            open_version: version.unwrap_or(Version { major: 3, minor: 7, patch: 0 }),
+            v2: V2Content::default(),
+        };
+        let target = Target::begin(scratch, &[])?;
+        let backend = database.load_open(&state, &on_disk(parts)?, &target, &mut |_| {})?;
         Ok(Self { machine: machine::open(&backend, LEARNERS_MAX)?, identity: None })
     }
 

@@ -34,6 +34,7 @@ pub mod etcd;
 mod local_copy;
 mod log;
 mod machine;
+mod ownership;
 mod parts;
 mod progress;
 mod repair;
@@ -45,6 +46,7 @@ pub use copy::StateCopy;
 pub use directory::{DataDir, DataLocation, PartNames, raise_descriptors_max};
 pub use error::{Error, Unavailable};
 pub use local_copy::LocalCopy;
+pub use ownership::return_to_owner;
 pub use parts::{
     Choices, ChosenStores, EnginePart, JournalConnector, JournalLocation, JournalPart, Journals,
     LogPart, LogSite, PartKind, Parts, random_id,

@@ -35,7 +35,13 @@ pub(crate) fn open(backend: &Arc<dyn Backend>, learners_max: usize) -> Result<Ma
         retention: None,
         level: state::Level::NEWEST,
     };
-    Ok(Machine::open(Arc::clone(backend), config)?)
+    let machine = Machine::open(Arc::clone(backend), config)?;
+    if let Some(reason) = machine.published().out_of_service() {
+        return Err(Error::DataDir(format!(
+            "this member is out of service {reason}; use the data of another member"
+        )));
+    }
+    Ok(machine)
 }
 
 /// The state that a member would publish if it started with this engine.

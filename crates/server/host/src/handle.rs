@@ -7,12 +7,13 @@ use journal::FaultKind;
 use metrics::Page;
 use node::Urgency;
 use proto::ApplyRule;
+use proto::upgradepb::StatusResponse;
 use raftlog::Identity;
 use state::open::ClusterTransition;
 use state::{Command, Fault, MemberChange, Members, Outcome, Published, TimeToLive, Version};
 use tokio::sync::watch;
 use units::{LeaseId, NodeId, Revision};
-use upkeep::{RepairError, is_published};
+use upkeep::{Event, Introduction, RepairError, UpgradeAction, is_published};
 
 use crate::config::Config;
 use crate::disks::{Defragmented, KeyspaceHash, Pace};
@@ -207,6 +208,37 @@ impl Handle {
         transition: ClusterTransition,
     ) -> Result<Result<(), Vec<String>>, Error> {
         self.0.answers.migrate(transition).await
+    }
+
+    /// Asks all members for their releases. With [`UpgradeAction::Finish`], also raises the command
+    /// level, unless the answer has obstacles.
+    ///
+    /// # Errors
+    ///
+    /// When the request is refused, or when its outcome is unknown.
+    pub async fn upgrade(&self, action: UpgradeAction) -> Result<StatusResponse, Error> {
+        self.0.answers.upgrade(action).await
+    }
+
+    /// Sets what this member tells its peers about its program.
+    pub fn introduce(&self, introduction: Introduction) {
+        self.0.answers.queues.upkeep.post(Event::Introduced(introduction));
+    }
+
+    /// In an open cluster, waits until this member has compared its data with that of the others.
+    /// It may be [out of service](Self::is_out_of_service) then.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`].
+    pub async fn compare_beside_etcd(&self) -> Result<(), Error> {
+        self.0.answers.ask_upkeep(Event::Compare).await.map(drop)
+    }
+
+    /// Whether the data of this member must not be served: see [`Published::out_of_service`].
+    #[must_use]
+    pub fn is_out_of_service(&self) -> bool {
+        self.0.latest.is_out_of_service()
     }
 
     /// Asks all members which program they run: `etcdd`, `etcd 3.5.33` or `unreachable`. The

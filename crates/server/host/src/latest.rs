@@ -4,6 +4,7 @@ mod history;
 mod journal_health;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use journal::FaultKind;
@@ -46,6 +47,8 @@ pub(crate) struct Latest {
     pub(crate) identity: Identity,
     leading: watch::Sender<LeaderStatus>,
     published: watch::Sender<Arc<Published>>,
+    /// Whether that state is out of service. Each call reads this.
+    is_out_of_service: AtomicBool,
     history: Mutex<History>,
     /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
     pub(crate) v2_changed: Notify,
@@ -65,11 +68,13 @@ impl Latest {
         let leading = LeaderStatus { leadership, ready: false, elected: None, changes: 0 };
         let mut history = History::default();
         history.set_learners(Instant::now(), &published.conf_state.learners);
+        let is_out_of_service = AtomicBool::new(published.out_of_service().is_some());
         let (leading, published) = (watch::Sender::new(leading), watch::Sender::new(published));
         Self {
             identity,
             leading,
             published,
+            is_out_of_service,
             history: Mutex::new(history),
             v2_changed: Notify::new(),
             journal,
@@ -91,12 +96,18 @@ impl Latest {
         field(&self.published.borrow())
     }
 
+    /// Whether the data of this member must not be served.
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        self.is_out_of_service.load(Ordering::Acquire)
+    }
+
     pub(crate) fn watch_published(&self) -> watch::Receiver<Arc<Published>> {
         self.published.subscribe()
     }
 
     pub(crate) fn publish(&self, published: Arc<Published>) {
         let (v2, conf_state) = (published.v2_summary(), Arc::clone(&published.conf_state));
+        self.is_out_of_service.store(published.out_of_service().is_some(), Ordering::Release);
         let former = self.published.send_replace(published);
         if former.v2_summary() != v2 {
             self.v2_changed.notify_one();

@@ -87,14 +87,21 @@ fn opened(version: Version) {
 
 /// Logs that this member has decided an entry by a rule that a peer's release of etcd lacks.
 pub(crate) fn doubt(doubt: &Doubt, peer: NodeId, release: [u16; 3]) {
-    error!(
+    warn!(
         "index" = doubt.index.0,
         "remote-peer-id" = %peer,
         "program" = %PeerProgram::Etcd(release),
         "difference" = %doubt.rule,
-        "etcd may have applied an entry differently; raising the alarm CORRUPT; update etcd if it \
-         is outdated, and replace this member"
+        "etcd may have applied an entry differently; comparing the members"
     );
+}
+
+/// Logs whether this member is out of service.
+pub(crate) fn out_of_service(node: NodeId, published: &Published) {
+    match published.out_of_service_notice(node) {
+        Some(notice) => error!("local-member-id" = %node, "{notice}"),
+        None => info!("local-member-id" = %node, "a snapshot has brought this member into service"),
+    }
 }
 
 /// Logs that the leader's snapshot begins to replace this member's state.
@@ -187,6 +194,9 @@ pub(crate) fn cluster_changes(latest: &Latest, published: &Published) {
         (from, Some(to)) if from != Some(to) => opened(to),
         (Some(_), None) => info!("cluster-id" = %cluster, "the cluster is closed"),
         _ => {}
+    }
+    if former.out_of_service() != published.out_of_service() {
+        out_of_service(node, published);
     }
     let (Level(from), Level(to)) = (former.level, published.level);
     // The level falls only when the cluster is opened.

@@ -1,7 +1,6 @@
 //! Sends requests to the node, and waits for their answers.
 
 mod answers;
-pub(crate) mod doubts;
 pub(crate) mod full_journal;
 mod handover;
 mod leases;

@@ -208,6 +208,15 @@ fn open_state(
     if machine.published().open_version().is_some() && !transport.speaks_etcd() {
         return Err(StopReason::cannot_reach_etcd());
     }
+    if let Some(reason) = machine.published().out_of_service() {
+        if config.force_new_cluster {
+            return Err(StopReason::Unfit(format!(
+                "this member is out of service {reason}; use --force-new-cluster on a member that \
+                 has the data"
+            )));
+        }
+        crate::log_lines::out_of_service(opened.identity.node, machine.published());
+    }
     if config.force_new_cluster {
         reconcile(opened, &marker(machine.published()), installing)?;
         force_new_cluster(opened, &mut machine, config)?;

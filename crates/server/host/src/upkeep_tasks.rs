@@ -5,9 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hosting::Clock;
 use parking_lot::Mutex;
+use proto::etcdserverpb::HashKvResponse;
 use scheduler::Priority;
 use state::Refusal;
-use state::read::hash_kv;
+use state::read::{HashKv, former_hash_kv, hash_kv};
+use state::{Fault, Published};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use units::{NodeId, Revision};
@@ -116,7 +118,8 @@ impl UpkeepTasks {
                 return Ok(Output::Digest(self.reads.read(move |_| Digest::of(&state)).await?));
             }
             Task::DiscardCopy => self.second_engine.discard().await?,
-            Task::Hash(revision) => return Ok(Output::Hashed(self.hash(revision).await?)),
+            Task::Hash(at) => return Ok(Output::Hashed(self.hash(at, audited_hash).await?)),
+            Task::HashAsEtcd(at) => return Ok(Output::Hashed(self.hash(at, hash_kv).await?)),
             Task::HashOfCompaction(revision) => {
                 let hash =
                     self.hashes.find(revision).await.ok_or(Error::from(Refusal::Compacted))?;
@@ -141,7 +144,11 @@ impl UpkeepTasks {
             }
             Task::StoreChunk(chunk) => self.second_engine.store(chunk).await?,
             Task::Transfer(to) => self.handover.transfer(to).await?,
-            Task::ReceiveCopy { .. } | Task::Replace | Task::ReportState | Task::Status => {
+            Task::LeaveService(_)
+            | Task::ReceiveCopy { .. }
+            | Task::Replace
+            | Task::ReportState
+            | Task::Status => {
                 unreachable!("`begin` or `run_upkeep` takes {task:?}")
             }
         }
@@ -160,12 +167,12 @@ impl UpkeepTasks {
         Ok(self.second_engine.receive((from, header), scratch, self.config.state, pace, spare))
     }
 
-    async fn hash(&self, revision: Revision) -> Result<Hashed, Error> {
+    async fn hash(&self, revision: Revision, hash: HashKv) -> Result<Hashed, Error> {
         let (pace, shutdown) = (Arc::clone(&self.stores.pace), Arc::clone(&self.shutdown));
         // The leader that compares the hashes waits for them only as long as for a request.
         let priority = move || (!shutdown.has_stopped()).then_some(Priority::Awaited);
         let hashed = self.reads.read(move |state| {
-            hash_kv(&pace.paced_state(state, priority), revision.min(state.snapshot.revision()))
+            hash(&pace.paced_state(state, priority), revision.min(state.snapshot.revision()))
         });
         let hashed = hashed.await??;
         // If the member has stopped, the scan may have ended early, and the hash is wrong.
@@ -183,4 +190,17 @@ impl UpkeepTasks {
         };
         self.peers.wait_for_connections(report).await;
     }
+}
+
+/// The hash for the periodic check. If the heads differ from the history, it is inverted, so that
+/// this member differs from the others and gets the alarm CORRUPT.
+fn audited_hash(state: &Published, at: Revision) -> Result<Result<HashKvResponse, Refusal>, Fault> {
+    let mut hashed = former_hash_kv(state, at)?;
+    if let Ok(hashed) = &mut hashed
+        && !state.snapshot.reader().heads_match_history()?
+    {
+        tracing::warn!("the index of current keys differs from the history");
+        hashed.hash = !hashed.hash;
+    }
+    Ok(hashed)
 }

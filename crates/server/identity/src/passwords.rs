@@ -1,7 +1,7 @@
 //! Hashes passwords by bcrypt.
 //!
 //! A hash takes tens of milliseconds of a processor. So hashes are computed on threads for blocking
-//! calls, a few at a time and at a low priority, and the other processors stay free for requests.
+//! calls, a few at a time, and the other processors stay free for requests.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -26,11 +26,6 @@ const PASSWORD_BYTES_MAX: usize = 72;
 /// How many requests may wait. After a restart, all clients authenticate again at the same time, so
 /// the limit is above the usual number of clients. A waiting request needs less than a kibibyte.
 const WAITING_MAX: usize = 4096;
-
-/// The niceness of a hash. On a busy processor, it gets a third of the time of another thread, so
-/// logins still end well within their timeouts.
-#[cfg(target_os = "linux")]
-const HASH_NICE: i32 = 5;
 
 /// A password. Its memory is overwritten when the last copy of this value is dropped.
 #[derive(Clone)]
@@ -132,30 +127,14 @@ impl Passwords {
         let turn = Arc::clone(&self.turns).acquire_owned().await.map_err(|_| Error::Busy)?;
         let running = spawn_blocking(move || {
             let _held = (place, turn);
-            at_low_priority(function)
+            function()
         });
         running.await.or_else(|ended| match ended.try_into_panic() {
             Ok(panic) => resume_unwind(panic),
             // The runtime is shutting down.
             Err(_) => Err(Error::Busy),
-        })?
+        })
     }
-}
-
-/// Runs a function on a new thread, because a thread of the pool could not raise its priority
-/// again. Fails with [`Error::Busy`] if the system has no further thread.
-fn at_low_priority<T: Send + 'static>(
-    function: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Error> {
-    let started = thread::Builder::new().name("password".to_owned()).spawn(move || {
-        // On other systems, this would change the priority of the whole process. If the kernel
-        // refuses, the thread keeps its priority.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::process::nice(HASH_NICE);
-        function()
-    });
-    let ended = started.map_err(|_| Error::Busy)?.join();
-    Ok(ended.unwrap_or_else(|panic| resume_unwind(panic)))
 }
 
 #[cfg(test)]
@@ -224,13 +203,9 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn a_hash_has_a_lower_priority_than_its_caller() {
+    async fn a_hash_has_the_priority_of_other_programs() {
         let niceness = || rustix::process::getpriority_process(None).expect("the thread exists");
-        let lower = (niceness() + HASH_NICE).min(19);
-        let passwords = Passwords::new(4);
-        for _ in 0..2 {
-            assert_eq!(passwords.run(niceness).await, Ok(lower));
-        }
+        assert_eq!(Passwords::new(4).run(niceness).await, Ok(niceness()));
     }
 
     #[test]

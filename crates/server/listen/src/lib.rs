@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Bound ──► Listening ──► serve: a task per connection
-//!                           socket ─► Handshaker ─► Gathering ─► Metered ─► Tolerant ─► hyper
+//!               socket ─► Handshaker ─► Gathering ─► Metered ─► Escaping ─► Tolerant ─► hyper
 //! ```
 //!
 //! The caller passes the URLs at which to listen, and a function that makes a service for each
@@ -27,6 +27,7 @@
 //! [`Bound`], then [`Listening::serve`].
 
 mod authority;
+mod escaping;
 mod gathering;
 mod guard;
 mod head_timer;

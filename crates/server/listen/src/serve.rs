@@ -25,6 +25,7 @@ use tower_service::Service;
 use urls::Urls;
 
 use crate::authority::{HEADERS_BYTES_MAX, Tolerant};
+use crate::escaping::Escaping;
 use crate::gathering::{Gathering, TURN_BYTES_MAX};
 use crate::guard::Handshaker;
 use crate::head_timer::HeadTimer;
@@ -498,7 +499,10 @@ impl Connection {
         let outgoing = Gathering::new(stream).reporting_to(holder.clone());
         builder.http1().timer(HeadTimer::new(outgoing.clone()));
         let unread = streams.unread();
-        let incoming = Tolerant::new(Metered { socket: outgoing.clone(), unread: unread.clone() });
+        let incoming = Tolerant::new(Escaping::new(Metered {
+            socket: outgoing.clone(),
+            unread: unread.clone(),
+        }));
         let stream = TokioIo::new(tokio::io::join(incoming, outgoing.clone()));
         let service = Limited::new(service, streams.share(), unread.clone());
         let service = TowerToHyperService::new(service);

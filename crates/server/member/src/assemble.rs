@@ -120,6 +120,12 @@ impl Plan {
     ) -> Self {
         let resources = config.cluster.resources();
         info!("memory-limit-bytes" = resources.memory.limit(), "set the memory budget");
+        if resources.memory.limit() < budget::LIMIT_BYTES_MIN {
+            tracing::warn!(
+                "recommended-bytes" = budget::LIMIT_BYTES_MIN,
+                "the memory budget is small; it holds only for up to about 100,000 keys"
+            );
+        }
         let (is_restored, is_reloaded) = (AtomicBool::new(false), AtomicBool::new(false));
         Self { config, data, chosen, security, restart, resources, is_restored, is_reloaded }
     }

@@ -169,7 +169,7 @@ struct Line<'a> {
 
 impl<'a> Line<'a> {
     fn new(level: LogLevel, caller: &'a str) -> Self {
-        let time = timestamp(Timestamp::now());
+        let time = go::log_time(Timestamp::now(), 6);
         Self { level, time, caller, message: String::new(), fields: String::new() }
     }
 
@@ -251,11 +251,6 @@ impl Visit for Line<'_> {
 
 fn quoted(text: &str) -> String {
     Value::from(text).to_string()
-}
-
-/// The time in UTC as RFC 3339 defines it, with microseconds.
-fn timestamp(time: Timestamp) -> String {
-    format!("{time:.6}")
 }
 
 /// Writes why the program ends, even if the configured level excludes the line. The line names the

@@ -464,10 +464,10 @@ fn is_open(handle: &Handle) -> bool {
     handle.peek(|state| state.open_version().is_some())
 }
 
-/// Checks that a member of an open cluster has the data of its peers, and that they check
-/// permissions as it does.
+/// Checks that the peers of a member of an open cluster check permissions as it does. Then waits
+/// until it has compared their data.
 async fn check_beside_etcd(plan: &Plan, handle: &Handle) -> Result<(), Error> {
-    if handle.peek(|state| state.auth.is_enabled())
+    if handle.peek(|state| state.auth.is_enabled() && state.out_of_service().is_none())
         && let Some((id, release)) = outdated_peer(plan, handle).await
     {
         if !plan.config.cluster.allow_outdated_etcd {
@@ -475,7 +475,10 @@ async fn check_beside_etcd(plan: &Plan, handle: &Handle) -> Result<(), Error> {
         }
         warn!("remote-peer-id" = %id, "serving beside an outdated etcd; the data can differ");
     }
-    corruption::check(handle).await
+    if handle.compare_beside_etcd().await.is_err() {
+        return Err(Error::Ended(handle.ended().await));
+    }
+    Ok(())
 }
 
 /// A member that runs an etcd that does not check all permissions, and its release. All members are
@@ -514,8 +517,13 @@ fn api_of(
 ) -> (Api, ClientPort) {
     let (config, limits) = (&plan.config, api_options(plan));
     let facts = ProgramInfo { features: config.features(), runtime: GO_VERSION, release };
+    let mut introduction = host::Introduction::default();
+    introduction.release = release.to_owned();
+    introduction.is_replica = config.cluster.learner_serves;
+    handle.introduce(introduction);
     let api = Api::new(handle.clone(), limits, logins, stopping.clone()).with_facts(facts);
     let api = if config.cluster.learner_serves { api.with_serving_learner() } else { api };
+    let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };
     let settings = config.shared_settings();
     let api = api.with_metrics(move |page| {
         for (name, value) in &settings {

@@ -38,7 +38,7 @@ use crate::{Config, Error, ask};
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// What to do with a damaged member of an open cluster.
-pub(crate) const OPEN_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
+const OPEN_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
      this member: remove it, and add it again with an empty data directory";
 
 /// What to do if a copy from the journal is damaged, too.

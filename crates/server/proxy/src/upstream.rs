@@ -43,7 +43,8 @@ pub(crate) async fn refuse_loops(options: &Options, own: SocketAddr) -> Result<(
 
 /// Creates the connector with which pages of members are requested.
 pub(crate) fn page_connector(options: &Options) -> Result<Connector, Error> {
-    let connector = Connector::anonymous(&options.tls.clone().unwrap_or_default(), &[b"http/1.1"]);
+    let connector = Connector::anonymous(&options.tls.clone().unwrap_or_default(), &[b"http/1.1"])
+        .with_proxy_of_environment();
     if options.tls.is_some() {
         // These contents of the files stay in use if later ones are refused.
         connector.config()?;

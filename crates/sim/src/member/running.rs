@@ -409,7 +409,12 @@ impl Running {
 
     /// Passes an event to the watch hub.
     pub(crate) fn watch(&mut self, event: watch::Event) {
-        self.applier.push(StateWork::Request(Request::Watch(event)));
+        self.ask_machine(Request::Watch(event));
+    }
+
+    /// Queues a request for the state machine.
+    pub(crate) fn ask_machine(&mut self, request: Request) {
+        self.applier.push(StateWork::Request(request));
     }
 
     /// Whether watchers may still receive responses.

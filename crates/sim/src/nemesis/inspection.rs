@@ -3,6 +3,7 @@
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use state::Command;
+use state::Level;
 use state::read::hash_kv;
 use units::NodeId;
 
@@ -38,7 +39,13 @@ impl World {
             }
         }
         if self.injects_faults {
-            return if self.parameters.mixed { self.use_level(by) } else { Ok(()) };
+            if !self.parameters.mixed {
+                return Ok(());
+            }
+            if self.level_at(by) < Level::NEWEST {
+                self.finish_upgrade(by)?;
+            }
+            return self.use_level(by);
         }
         running.retain(|id| self.awaits_downgrade(*id));
         running.into_iter().try_for_each(|id| self.downgrade(id).map(drop))

@@ -5,11 +5,12 @@ use std::time::Duration;
 use state::open::{ClusterTransition, finish, reopen};
 use state::{Level, MemberChange, Version};
 use units::NodeId;
+use upkeep::Checks;
 
 use super::{Story, count, put, with_upkeep};
 use crate::member::described;
 use crate::member::distortion::Distortion;
-use crate::parameters::Parameters;
+use crate::parameters::{Parameters, UpkeepParameters};
 use crate::part::ConsensusPart;
 use crate::workload::setup;
 use crate::world::World;
@@ -188,4 +189,53 @@ fn the_leader_finds_wrong_data_in_etcd_and_nothing_is_repaired() {
     assert_eq!((story.count("repair succeeded"), story.count("repair failed")), (0, 0));
     story.sound(|world| world.request_repair(NodeId(1), NodeId(follower)));
     story.until_next("repair failed");
+}
+
+#[test]
+fn a_minority_that_differs_from_etcd_leaves_service_without_an_alarm() {
+    let mut story = Story::like(Parameters { upkeep: without_checks(), ..with_upkeep(3) });
+    story.until("the level is the newest", is_closed);
+    assert_eq!(story.migrates(1, REOPEN), "migration done");
+    let odd = story.leader() % 3 + 1;
+    (1..=3).for_each(|id| story.0.member(NodeId(id)).answers_like_etcd = id != odd);
+    story.diverges(odd, Some(Distortion::WrongValue));
+    story.passes(Duration::from_secs(9));
+    story.until("it is out of service", |world| world.is_out_of_service(NodeId(odd)));
+    story.put("key", "later");
+    assert_eq!(story.count("alarm raised"), 0);
+}
+
+/// The member that serves is down while the others commit a change of members. So it cannot win
+/// the next election, and they can only if they have applied that change.
+#[test]
+fn two_members_out_of_service_keep_the_quorum_and_hand_over() {
+    for part in [ConsensusPart::Raft, ConsensusPart::Raftrs] {
+        let (mut story, _) = Story::reopened(part);
+        let serving = story.leader();
+        let others = [serving % 3 + 1, (serving + 1) % 3 + 1];
+        for id in others {
+            story.sound(|world| world.leave_service(NodeId(id)));
+            story.until("it is out of service", |world| world.is_out_of_service(NodeId(id)));
+        }
+        story.put("key", "value");
+        story.passes(Duration::from_secs(1));
+        story.crash(serving);
+        story.until("another member leads", |world| {
+            super::leader(world).is_some_and(|id| id.0 != serving)
+        });
+        let (leader, id) = (NodeId(story.leader()), NodeId(serving));
+        let change = MemberChange::Update { id, peer_urls: described(id).peer_urls };
+        story.sound(|world| world.propose_change(leader, &change));
+        story.passes(Duration::from_secs(1));
+        others.into_iter().for_each(|id| story.crash(id));
+        (1..=3).for_each(|id| story.restart(id));
+        story.until("the member that serves leads", |world| super::leader(world) == Some(id));
+        story.put("key", "other");
+        assert!(others.iter().all(|id| story.0.is_out_of_service(NodeId(*id))));
+    }
+}
+
+/// Upkeep without the leader's checks, as by default.
+fn without_checks() -> Option<UpkeepParameters> {
+    with_upkeep(3).upkeep.map(|upkeep| UpkeepParameters { checks: Checks::default(), ..upkeep })
 }

@@ -14,7 +14,7 @@ fn level(world: &World) -> Option<Level> {
 }
 
 #[test]
-fn the_level_rises_when_the_last_member_supports_it() {
+fn the_level_rises_when_all_members_support_it_and_the_operator_asks() {
     let mut story = Story::begun(with_upkeep(3));
     story.crash(3);
     story.0.member(NodeId(3)).program = CommonVersion { level: Level(1), ..NEWEST };
@@ -22,10 +22,16 @@ fn the_level_rises_when_the_last_member_supports_it() {
     story.until("the level is 1", |world| level(world) == Some(Level(1)));
     story.crash(3);
     story.passes(Duration::from_secs(10));
+    story.sound(|world| world.finish_upgrade(NodeId(1)));
+    story.until_next("upgrade prevented");
     assert_eq!(level(&story.0), Some(Level(1)), "a silent member may still have its old program");
     story.0.member(NodeId(3)).program = NEWEST;
     story.restart(3);
-    story.until("the level is the newest", |world| level(world) == Some(Level::NEWEST));
+    story.passes(Duration::from_secs(10));
+    assert_eq!(level(&story.0), Some(Level(1)), "each member can still go back");
+    story.sound(|world| world.finish_upgrade(NodeId(1)));
+    story.until_next("upgrade finished");
+    assert_eq!(level(&story.0), Some(Level::NEWEST));
 }
 
 #[test]

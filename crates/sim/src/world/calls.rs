@@ -91,7 +91,9 @@ impl World {
             self.reply(to, from, encoded(OfflineRepair::answer(question)));
             return self.with_offline(to, |repair, now| repair.contacted(now, from.node));
         }
-        if self.members[&to].answers_like_etcd && question != Question::Version(()) {
+        // In a real member, `host` answers the question for a hash.
+        let is_like_etcd = self.members[&to].answers_like_etcd && question != Question::Version(());
+        if is_like_etcd || matches!(question, Question::Hash(_)) {
             let answer = self.answer_like_etcd(to, question)?;
             self.reply(to, from, encoded(answer));
             return Ok(());

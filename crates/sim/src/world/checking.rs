@@ -133,6 +133,9 @@ impl World {
         let (checks, index) = (&mut self.checks, published.applied.index);
         let member = self.members.get_mut(&id).expect("the member exists");
         member.past.reaches(member.clock.says(self.now), published.snapshot.revision());
+        if published.out_of_service().is_some() {
+            return Ok(());
+        }
         checks.has_users(id, index, &published.auth)?;
         if member.is_suspect {
             return Ok(());
@@ -181,7 +184,8 @@ impl World {
         }
         let Self { checks, members, .. } = self;
         let member = members.get_mut(&id).expect("the member exists");
-        if !member.is_suspect {
+        let is_out_of_service = published.out_of_service().is_some();
+        if !member.is_suspect && !is_out_of_service {
             checks.events(*before, events, published.snapshot.revision())?;
             completions.iter().try_for_each(|completion| checks.completed(id, completion))?;
         }
@@ -197,7 +201,9 @@ impl World {
                 self.log.add(self.now, || format!("at {index}: {conf_state:?}"));
             }
             self.configuration = (index, (**conf_state).clone());
-            self.check_newest(published)?;
+            if !is_out_of_service {
+                self.check_newest(published)?;
+            }
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use state::read::hash_kv;
 use state::{Command, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision};
 use upkeep::question::{Answer, Question};
-use upkeep::{Event, QuestionId, RequestError};
+use upkeep::{Event, QuestionId, RequestError, UpgradeAction};
 
 use super::World;
 use crate::checks::{Violation, ensure};
@@ -31,6 +31,14 @@ impl World {
         self.send_to_upkeep(by, Event::Migrate { id, transition })
     }
 
+    /// Sends `etcdctl upgrade finish` to a member.
+    pub(crate) fn finish_upgrade(&mut self, by: NodeId) -> Result<(), Violation> {
+        self.log.add(self.now, || format!("{by} is asked to finish the upgrade"));
+        let id = QuestionId(u64::MAX - self.clients.ticket().0);
+        self.tasks_of(by).migrations.insert(id);
+        self.send_to_upkeep(by, Event::Upgrade { id, action: UpgradeAction::Finish })
+    }
+
     /// Requests either transition. The cluster is reopened for the newest version, because the
     /// model has only its rules.
     pub(crate) fn migrate_at_random(&mut self, by: NodeId) -> Result<(), Violation> {
@@ -42,6 +50,8 @@ impl World {
     pub(super) fn migration_ended(&mut self, id: NodeId, answer: Option<&Answer>) {
         self.log.add(self.now, || format!("{id} answers the operator with {answer:?}"));
         self.note(match answer {
+            Some(Answer::Releases(status)) if status.obstacles.is_empty() => "upgrade finished",
+            Some(Answer::Releases(_)) => "upgrade prevented",
             Some(Answer::Done(())) => "migration done",
             Some(Answer::Prevented(_)) => "migration prevented",
             Some(Answer::Refused(_)) => "migration refused",
@@ -64,6 +74,21 @@ impl World {
         Some(self.members.get(&id)?.running.as_ref()?.machine.published())
     }
 
+    /// Takes a member out of service, as an entry does that it cannot apply.
+    #[cfg(test)]
+    pub(crate) fn leave_service(&mut self, id: NodeId) -> Result<(), Violation> {
+        use machine_etcd::Request;
+        self.with_member(id, |running, _| {
+            running.ask_machine(Request::LeaveService(upkeep::TaskId(u64::MAX), String::new()));
+            Ok(())
+        })
+    }
+
+    /// Whether a member runs, and does not serve its data.
+    pub(crate) fn is_out_of_service(&self, id: NodeId) -> bool {
+        self.published_at(id).is_some_and(|state| state.out_of_service().is_some())
+    }
+
     /// Whether a member proposes this command for a client.
     pub(crate) fn may_propose(&self, id: NodeId, command: &Command) -> bool {
         match self.published_at(id).filter(|state| state.open_version().is_some()) {
@@ -84,6 +109,9 @@ impl World {
         question: Question,
     ) -> Result<Option<Answer>, Violation> {
         let Question::Hash(revision) = question else { return Ok(None) };
+        if self.is_out_of_service(id) {
+            return Ok(Some(RequestError::Unhealthy.into()));
+        }
         if self.members[&id].is_suspect {
             self.upkeep_checks.suspect_hashed(id);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use machine_etcd::Context;
 use node::{Event, Ticket};
 use scheduler::{Pacer, Priority};
-use state::read::hash_kv;
+use state::read::{HashKv, former_hash_kv, hash_kv};
 use state::{MemberChange, Refusal};
 use units::{NodeId, Revision};
 use upkeep::{Digest, Effect, Output, RequestError, Task, TaskError, TaskId, TimeoutCause};
@@ -56,7 +56,8 @@ impl World {
                 }
             }
             Task::DiscardCopy => self.discard_copy(id, task),
-            Task::Hash(revision) => self.hash(id, task, revision)?,
+            Task::Hash(at) => self.hash((id, task), at, former_hash_kv)?,
+            Task::HashAsEtcd(at) => self.hash((id, task), at, hash_kv)?,
             Task::HashOfCompaction(revision) => {
                 let running = self.members[&id].running.as_ref().and_then(|it| it.upkeep.as_ref());
                 let kept = running.and_then(|it| it.compactions.borrow().get(&revision).copied());
@@ -109,10 +110,15 @@ impl World {
         Ok(())
     }
 
-    fn hash(&mut self, id: NodeId, task: TaskId, revision: Revision) -> Result<(), Violation> {
+    fn hash(
+        &mut self,
+        (id, task): (NodeId, TaskId),
+        revision: Revision,
+        hash: HashKv,
+    ) -> Result<(), Violation> {
         let hashed = self.read(id, |running| {
             let state = running.machine.published();
-            Ok((fault(hash_kv(&state, revision.min(state.snapshot.revision())))?, state))
+            Ok((fault(hash(&state, revision.min(state.snapshot.revision())))?, state))
         })?;
         let Some((hashed, state)) = hashed else { return Ok(()) };
         let is_suspect = self.members[&id].is_suspect;

@@ -47,6 +47,7 @@ mod freeing;
 mod home;
 mod lock;
 mod priority;
+mod space;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod tidier;
@@ -60,4 +61,5 @@ pub use freeing::{LastName, free_gradually, pace_freeing};
 pub use home::{Home, HomeKind};
 pub use lock::{Access, Lockable};
 pub use priority::lower_priority;
+pub use space::SpaceLimits;
 pub use watermark::Watermark;

@@ -85,8 +85,10 @@ impl Mixed {
             let route = match routes.get(peer.id) {
                 Some(route) if route.peer == *peer => route,
                 former => {
-                    let program = former.and_then(|former| former.program());
-                    let route = Arc::new(PeerRoute::new(peer.clone(), first, program));
+                    // The connections to the former URLs stay until the new ones answer.
+                    let program = former.as_ref().and_then(|former| former.program());
+                    let route = former.map_or(first, |former| former.route());
+                    let route = Arc::new(PeerRoute::new(peer.clone(), route, program));
                     added.push(Arc::clone(&route));
                     route
                 }

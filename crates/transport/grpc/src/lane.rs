@@ -1,6 +1,5 @@
 //! Keeps a lane to a peer connected: by a gRPC stream, and then by an upgraded connection.
 
-use std::error::Error as StdError;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,7 +14,8 @@ use tonic::{Response, Status, Streaming};
 use tracing::{info, warn};
 use transport::Lane;
 
-use crate::link::{PeerLink, dial, lane_request};
+use crate::dial::dial;
+use crate::link::{PeerLink, lane_request};
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{Batch, Nothing};
 use crate::{upgraded, wire};
@@ -120,7 +120,5 @@ fn reason(line: &PeerLink, status: &Status) -> String {
     if wire::read_refusal(status) == Some(Refusal::Removed) {
         line.local.sink.removed(line.peer.id);
     }
-    // A status with a source describes a local error. Its own message only says that something
-    // failed.
-    status.source().map_or_else(|| status.message().to_owned(), innermost)
+    wire::described(status)
 }

@@ -10,7 +10,8 @@
 //! This crate connects to peers, but does not listen. The owner of the peer port serves
 //! [`Grpc::router`] beside its other HTTP paths. `proto/etcdd/peer/v1/peer.proto` defines the
 //! messages. An open lane moves from its gRPC stream to an upgraded connection without HTTP/2, if
-//! the peer and its HTTP server support that (`upgraded.rs`).
+//! the peer and its HTTP server support that (`upgraded.rs`). Where a proxy does not pass gRPC,
+//! each connection runs through a tunnel of plain HTTP/1.1 (`tunnel.rs`).
 //!
 //! # What it is good for
 //!
@@ -46,11 +47,13 @@
 //!
 //! [`Grpc`], then `lane` and `link` for outgoing and `service` for incoming connections.
 
+mod dial;
 mod lane;
 mod link;
 mod service;
 mod snapshot;
 mod transport;
+mod tunnel;
 mod upgraded;
 mod wire;
 

@@ -13,7 +13,7 @@ use tracing::debug;
 use transport::Lane;
 use units::NodeId;
 
-use crate::link::{Dialer, Peers};
+use crate::link::{Dialer, Peers, admit};
 use crate::snapshot;
 use crate::wire;
 use crate::wire::generated::peer_server::Peer;
@@ -48,6 +48,15 @@ impl Peer for Service {
         let mut answer = Response::<Self::FramesStream>::new(Box::pin(answer));
         wire::offer_upgrade(answer.metadata_mut());
         Ok(answer)
+    }
+
+    type EchoStream = Streaming<Nothing>;
+
+    async fn echo(
+        &self,
+        request: Request<Streaming<Nothing>>,
+    ) -> Result<Response<Self::EchoStream>, Status> {
+        Ok(Response::new(request.into_inner()))
     }
 
     async fn call(&self, request: Request<Question>) -> Result<Response<Answer>, Status> {
@@ -115,10 +124,4 @@ impl IncomingLane {
         }
         Ok(())
     }
-}
-
-fn admit(peers: &Peers, metadata: &MetadataMap) -> Result<NodeId, Status> {
-    let caller = wire::read_introduction(metadata)?;
-    peers.admit(&caller).map_err(wire::refused)?;
-    Ok(caller.from)
 }

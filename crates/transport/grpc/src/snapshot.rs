@@ -11,6 +11,7 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use transport::UnreadableSnapshot;
 
+use crate::dial::dial;
 use crate::link::{self, PeerLink};
 use crate::wire::generated;
 use crate::wire::generated::peer_client::PeerClient;
@@ -22,7 +23,7 @@ pub(crate) async fn transmit(
     line: Arc<PeerLink>,
     departing: OutgoingSnapshot,
 ) -> Result<u64, String> {
-    let client = PeerClient::new(line.attempt(link::dial(&line)).await?);
+    let client = PeerClient::new(line.attempt(dial(&line)).await?);
     departing.carry(&line.local, |pieces| carry(&line, client, pieces)).await
 }
 

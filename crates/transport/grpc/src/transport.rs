@@ -14,11 +14,12 @@ use tonic::{ConnectError, Status};
 use transport::{CallError, CallTicket, Lane, Peer, Sink, Source, Traffic, Transport};
 use units::NodeId;
 
-use crate::link::{self, Dialer, PeerLink, Peers};
+use crate::link::{self, Dialer, Openings, PeerLink, Peers};
 use crate::service::Service;
 use crate::wire::generated::Question;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::peer_server::{PeerServer, SERVICE_NAME};
+use crate::{dial, tunnel};
 use crate::{lane, snapshot, upgraded, wire};
 
 /// The most bytes that tags and lengths add to the frames of one message.
@@ -44,7 +45,11 @@ impl Grpc {
                 .with_connect_timeout(options.connect_timeout)
                 .with_local_address(options.local_address)
         };
-        let dialer = Dialer { http1: connector(b"http/1.1"), http2: connector(b"h2") };
+        let dialer = Dialer {
+            http1: connector(b"http/1.1"),
+            http2: connector(b"h2"),
+            openings: Openings::default(),
+        };
         let local = LocalMember { options, dialer, runtime, sink, meters: Meters::default() };
         let peers = Peers::new(local, |remote| {
             for lane in Lane::ALL {
@@ -62,8 +67,9 @@ impl Grpc {
             self.peers.local().options.frame_bytes_max + BATCH_BYTES_MAX + FRAMING_BYTES_MAX;
         let service = PeerServer::new(Service::new(Arc::clone(&self.peers)))
             .max_decoding_message_size(message_bytes_max);
-        upgraded::router(Arc::clone(&self.peers))
-            .route_service(&format!("/{SERVICE_NAME}/{{*method}}"), service)
+        let calls = Router::new().route_service(&format!("/{SERVICE_NAME}/{{*method}}"), service);
+        let tunnels = tunnel::router(Arc::clone(&self.peers), calls.clone());
+        upgraded::router(Arc::clone(&self.peers)).merge(calls).merge(tunnels)
     }
 }
 
@@ -112,7 +118,7 @@ async fn ask(line: Arc<PeerLink>, request: Bytes) -> Result<Bytes, CallError> {
             answer => return read(answer),
         }
     }
-    let channel = link::channel(&line).await.map_err(|_| CallError::Unreachable)?;
+    let channel = dial::channel(&line).await.map_err(|_| CallError::Unreachable)?;
     read(ask_over(&channel, &line, request).await)
 }
 

@@ -57,6 +57,12 @@ pub(crate) fn read_refusal(status: &Status) -> Option<Refusal> {
     Refusal::ALL.into_iter().find(|refusal| word.as_bytes() == refusal_word(*refusal).as_bytes())
 }
 
+/// Why a call has failed. A status with a source describes a local error, and its own message only
+/// says that something failed.
+pub(crate) fn described(status: &Status) -> String {
+    std::error::Error::source(status).map_or_else(|| status.message().to_owned(), tls::innermost)
+}
+
 fn refusal_word(refusal: Refusal) -> &'static str {
     match refusal {
         Refusal::AnotherCluster => "another-cluster",

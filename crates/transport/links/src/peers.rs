@@ -56,6 +56,9 @@ struct Table<D: Dialer> {
     peers: BTreeMap<NodeId, Arc<Remote<D>>>,
     /// Callers that say that they belong to this cluster, and that are not among `peers`.
     strangers: BTreeMap<NodeId, Arc<Remote<D>>>,
+    /// The connections of peers to their former URLs. They are used until the new URLs answer,
+    /// because a member is restarted with them only after the update.
+    former: BTreeMap<NodeId, Arc<Remote<D>>>,
     removed: BTreeSet<NodeId>,
 }
 
@@ -73,8 +76,12 @@ impl<D: Dialer> Peers<D> {
     /// Starts without peers. Calls `begin` for each new peer, which starts the tasks that keep the
     /// peer connected.
     pub fn new(local: LocalMember<D>, begin: impl Fn(&Remote<D>) + Send + Sync + 'static) -> Self {
-        let table =
-            Table { peers: BTreeMap::new(), strangers: BTreeMap::new(), removed: BTreeSet::new() };
+        let table = Table {
+            peers: BTreeMap::new(),
+            strangers: BTreeMap::new(),
+            former: BTreeMap::new(),
+            removed: BTreeSet::new(),
+        };
         Self {
             local: Arc::new(local),
             begin: Box::new(begin),
@@ -91,7 +98,15 @@ impl<D: Dialer> Peers<D> {
     /// The peer or stranger with this id.
     pub fn get(&self, id: NodeId) -> Option<Arc<Remote<D>>> {
         let table = self.table.read();
-        table.peers.get(&id).or_else(|| table.strangers.get(&id)).cloned()
+        let remote = table.peers.get(&id).or_else(|| table.strangers.get(&id)).cloned();
+        let Some(former) = table.former.get(&id) else { return remote };
+        let is_connected = |remote: &Arc<Remote<D>>| remote.line.connected().is_some();
+        if is_connected(former) && !remote.as_ref().is_some_and(is_connected) {
+            return Some(Arc::clone(former));
+        }
+        drop(table);
+        self.table.write().former.remove(&id);
+        remote
     }
 
     /// See [`transport::Transport::send`].
@@ -166,10 +181,16 @@ impl<D: Dialer> Peers<D> {
             let kept = former.remove(&peer.id).or_else(|| table.strangers.remove(&peer.id));
             let remote = match kept {
                 Some(remote) if remote.line.peer == *peer => remote,
-                replaced => self.start(peer.clone(), replaced.as_deref()),
+                replaced => {
+                    let remote = self.start(peer.clone(), replaced.as_deref());
+                    let working = replaced.filter(|former| former.line.connected().is_some());
+                    table.former.extend(working.map(|former| (peer.id, former)));
+                    remote
+                }
             };
             table.peers.insert(peer.id, remote);
         }
+        table.former.retain(|id, _| !former.contains_key(id));
         table.removed.extend(former.into_keys());
     }
 
@@ -179,6 +200,7 @@ impl<D: Dialer> Peers<D> {
         for id in members {
             table.peers.remove(id);
             table.strangers.remove(id);
+            table.former.remove(id);
             table.removed.insert(*id);
             self.local.meters.forget(*id);
         }

@@ -7,7 +7,7 @@ use super::Report;
 use crate::disk_full::Disk;
 use crate::repair::{CHECK, restored};
 
-const QUOTA: &str = "--quota-backend-bytes=4000000";
+pub(super) const QUOTA: &str = "--quota-backend-bytes=4000000";
 
 /// Forty such values fill the quota.
 const VALUE_BYTES: usize = 100_000;
@@ -40,7 +40,7 @@ fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
     Report::wait_for(&etcdctl, &["--threshold=quota-percent=20"], &["quota-filling"]);
 
     fill_quota(&mut client);
-    Report::wait_for(&etcdctl, &[], &["alarm-nospace m0"]).mend(&etcdctl, "alarm-nospace");
+    Report::wait_for(&etcdctl, &[], &["alarm-nospace m0"]).follow("alarm-nospace", "compaction");
     Report::wait_for(&etcdctl, &[], &["!alarm-nospace"]);
     eventually(PATIENCE, "a put below the quota", || client.put("again", "written"));
 }
@@ -48,7 +48,11 @@ fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
 /// etcd 3.4 lacks several calls and fields that later releases have.
 #[test]
 fn history_prefixes_and_a_full_quota_are_found_in_etcd_3_4() {
-    let cluster = Cluster::start_of(&Server::at(Tools::installed().etcd("3.4.23")), 1, &[QUOTA]);
+    let cluster = Cluster::start_of(
+        &Server::at(Tools::installed().etcd("3.4.23")),
+        1,
+        &[QUOTA, "--auto-compaction-retention=0"],
+    );
     let (etcdctl, mut client) = (cluster.own_etcdctl(), cluster.client());
     put_large(&mut client);
     let flags = [LOW_THRESHOLDS, "--threshold=quota-percent=20"];
@@ -86,7 +90,7 @@ fn a_member_with_other_data_is_found_and_repaired() {
     cluster.members[0].add_flag(CHECK.to_owned());
     cluster.members[0].restart();
     cluster.make_leader(0);
-    Report::wait_for(&etcdctl, &[], &["alarm-corrupt m0"]).mend(&etcdctl, "alarm-corrupt");
+    Report::wait_for(&etcdctl, &[], &["alarm-corrupt m0"]).follow("alarm-corrupt", "repair");
     Report::wait_for(&etcdctl, &[], &["!hashes-differ", "!alarm-corrupt"]);
 }
 
@@ -99,7 +103,7 @@ fn put_large(client: &mut Client) {
 }
 
 /// Overwrites one key until the history has filled the quota.
-fn fill_quota(client: &mut Client) {
+pub(super) fn fill_quota(client: &mut Client) {
     let value = "x".repeat(VALUE_BYTES);
     eventually(PATIENCE, "a full quota", || match client.put("filler", &value) {
         Err(failure) if failure.says("database space exceeded") => Ok(()),

@@ -26,7 +26,8 @@ fn learners_an_even_number_of_voters_and_lost_members_are_found() {
     let output = cluster.own_etcdctl().to(&cluster.endpoints()[learner..]).output(&["doctor"], "");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("add a voter"), "{output:?}");
-    Report::wait_for(&etcdctl, &young, &["learner-for-long m3"]).mend(&etcdctl, "learner-for-long");
+    Report::wait_for(&etcdctl, &young, &["learner-for-long m3"])
+        .follow("learner-for-long", "promote");
     Report::wait_for(&etcdctl, &young, &["even-voters", "!learner-for-long"]);
 
     cluster.make_leader(0);
@@ -118,7 +119,7 @@ fn other_settings_of_etcd_and_an_unfinished_migration_are_found() {
 }
 
 /// Gives the following starts of a member these faults of `machine.c`.
-fn set_faults(cluster: &mut Cluster, position: usize, faults: &[&str]) {
+pub(crate) fn set_faults(cluster: &mut Cluster, position: usize, faults: &[&str]) {
     let library = cluster.path().join("machine.so");
     if !library.exists() {
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/doctor/machine.c");

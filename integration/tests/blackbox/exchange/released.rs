@@ -105,6 +105,8 @@ fn a_cluster_with_users_opens_whole() {
     let mut cluster = unpacked("format-2-cluster", 3, &[]);
     cluster.start_all();
     let by = |user: &str| Etcdctl { flags: vec![user.to_owned()], ..cluster.etcdctl("3.7") };
+    let finish = || cluster.own_etcdctl().attempt(&[AS_ROOT, "upgrade", "finish"]);
+    eventually(PATIENCE, "the end of the upgrade", finish);
     for member in &cluster.members {
         check_hash(&by(AS_ROOT).to(std::slice::from_ref(&member.client_url)), 9, 774_865_401);
         let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");

@@ -88,6 +88,30 @@ export const editing = {
     assert.equal(await count("/new/"), 0);
   },
 
+  async "text with CRLF is edited as text, and Escape does not discard it"(session) {
+    await put({ "/windows/a": "one\r\n" });
+    const page = await session.open("keys?key=/windows/a");
+    const dialog = page.getByRole("dialog");
+    await click(page, "Edit");
+    await dialog.getByRole("textbox", { name: "Value" }).fill("one\ntwo");
+    await page.keyboard.press("Escape");
+    await page.keyboard.press("Escape");
+    await see(dialog, "Discard your changes?");
+    await click(dialog, "Save");
+    await dialog.waitFor({ state: "detached" });
+    assert.equal(await get("/windows/a"), "one\r\ntwo");
+  },
+
+  async "a part of a name is found, and so are the versions of a deleted key"(session) {
+    await put({ "/parts/a-needle": "", "/parts/gone": "first" });
+    await put({ "/parts/gone": "second" });
+    await etcdctl(["del", "/parts/gone"]);
+    const page = await session.open("keys?search=needle");
+    await see(page.getByRole("navigation", { name: "Matches" }), "/parts/a-needle");
+    await go(page, "keys", { key: "/parts/gone", tab: "history" });
+    await see(page.getByRole("navigation", { name: "Versions" }), "version 1");
+  },
+
   async "the deletion of a prefix says the number of keys"(session) {
     await put(Array.from({ length: 30 }, (_, number) => [`/doomed/${number}`, ""]));
     await put({ "/doomed0": "kept" });

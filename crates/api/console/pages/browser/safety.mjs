@@ -1,7 +1,7 @@
 // Logins, permissions, markup, secrets, and pages of other origins.
 
 import assert from "node:assert/strict";
-import { addUser, count, ENDPOINTS, get, put, variable } from "./cluster.mjs";
+import { addUser, count, ENDPOINTS, etcdctl, get, put, variable } from "./cluster.mjs";
 import {
   button,
   click,
@@ -63,6 +63,11 @@ export const logins = {
     await go(page, "usage", { prefix: "/teams/" });
     await see(page.getByRole("table", { name: "Sizes" }), "ann/");
     assert.doesNotMatch(await page.content(), /foreign/);
+    const lease = (await etcdctl(["lease", "grant", "600"])).split(" ")[1] ?? "";
+    await etcdctl(["put", "/teams/ann/leased", "", `--lease=${lease}`]);
+    await go(page, "usage", { tab: "leases" });
+    await see(page.getByRole("table", { name: "Leases" }), "/teams/ann/leased");
+    assert.doesNotMatch(await page.content(), /lease list/);
     const offered = ["Cluster", "Keys", "Space", "Leases", "Locks and elections"];
     assert.deepEqual(await tour(page), offered);
     assert.deepEqual(session.unexpectedErrors(), []);

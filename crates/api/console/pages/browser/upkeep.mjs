@@ -31,8 +31,10 @@ export const upkeep = {
   async "members are added and removed, and the leader is moved"(session) {
     const page = await session.open("members");
     const dialog = page.getByRole("dialog");
+    const { revision } = JSON.parse(await etcdctl(["get", "a", "--write-out=json"])).header;
     await act(page, "Compact", "Compact");
     await see(page, "is compacted");
+    await etcdctl(["get", "a", `--rev=${revision - 1}`]);
 
     await click(page, "Add member");
     await dialog.getByLabel("Name").fill("m3");

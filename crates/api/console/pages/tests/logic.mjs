@@ -88,6 +88,8 @@ test("learners do not count for the quorum, and unknown voters do not count as f
   assert.equal(state(up, up, down), "no voter may fail");
   assert.equal(state(up, down, down, { ...up, is_learner: true }), "quorum lost");
   assert.equal(state(up, down, { ...down, is_unknown: true }), "quorum unknown");
+  const connected = { ...down, is_unknown: true, is_connected: true };
+  assert.equal(state(up, connected, connected), "1 may fail");
 });
 
 test("the members of a journal have no quorum", () => {

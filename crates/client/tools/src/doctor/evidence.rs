@@ -20,6 +20,8 @@ pub(super) struct Evidence {
     pub(super) has_auth: Result<bool, String>,
     /// The version of etcd for which the cluster is open.
     pub(super) open_for: Result<Option<String>, String>,
+    /// What `upgrade finish` would enable. Empty if it would be refused.
+    pub(super) waiting: Result<Vec<String>, String>,
     /// The largest first.
     pub(super) prefixes: Result<Vec<PrefixSize>, String>,
     /// The requests a second of each client, the busiest first. An empty name stands for the rest.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::{Client, Error, Get, Reason};
-use futures_util::future::{join, join_all, join3, join4};
+use futures_util::future::{join, join_all, join4};
 use go::format_size;
 use hyper::Uri;
 use proto::MigrationAction;
@@ -19,6 +19,7 @@ use super::report::Report;
 use super::survey::{Implementation, Member, MemberId, MemberState, Survey, survey};
 use super::{keyspace, rules};
 use crate::page;
+use crate::shell::addressed;
 
 /// The default port of `https`.
 const HTTPS_PORT: u16 = 443;
@@ -34,6 +35,15 @@ const SHORTENING_MAX: u32 = 4;
 /// If the members cannot be listed, unless the pages of the endpoints show that the reason is a
 /// lost quorum or a fault of the journal.
 pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report, Error> {
+    let mut report = Box::pin(gather(access, options)).await?;
+    for finding in &mut report.findings {
+        finding.command = addressed(&finding.command, &options.etcdctl_flags);
+        finding.advice = addressed(&finding.advice, &options.etcdctl_flags);
+    }
+    Ok(report)
+}
+
+async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Error> {
     let start = Instant::now();
     let before = match survey(access).await {
         Ok(before) => before,
@@ -64,11 +74,19 @@ pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report,
         (now, hashes, prefixes)
     };
     let clients = keyspace::clients(access, &before, interval);
-    let calls =
-        join3(read(&voter, patience), has_auth(&before, patience), open_for(&before, patience));
+    let calls = join4(
+        read(&voter, patience),
+        has_auth(&before, patience),
+        open_for(&before, patience),
+        waiting(&before),
+    );
     let pages = join(flags(access, &before), certificates(access, &before));
-    let ((now, hashes, prefixes), clients, (read, has_auth, open_for), (flags, certificates)) =
-        Box::pin(join4(later, clients, calls, pages)).await;
+    let (
+        (now, hashes, prefixes),
+        clients,
+        (read, has_auth, open_for, waiting),
+        (flags, certificates),
+    ) = Box::pin(join4(later, clients, calls, pages)).await;
     let evidence = Evidence {
         before,
         now,
@@ -77,6 +95,7 @@ pub async fn examine(access: &Access, options: &DoctorOptions) -> Result<Report,
         flags,
         has_auth,
         open_for,
+        waiting,
         prefixes,
         clients,
         certificates,
@@ -202,6 +221,16 @@ async fn open_for(survey: &Survey, within: Duration) -> Result<Option<String>, S
     let answer = answer.map_err(|error| in_words(&error))?;
     let answer: Value = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
     Ok(answer["open"].as_str().map(str::to_owned))
+}
+
+/// An upgrade can only be finished if all members are up and name their release.
+async fn waiting(survey: &Survey) -> Result<Vec<String>, String> {
+    let is_upgraded = survey.members.iter().all(|member| member.release.is_some());
+    let Some((_, client)) = voter(survey).filter(|_| is_upgraded && survey.quorum.exists) else {
+        return Ok(Vec::new());
+    };
+    let status = client.upgrade_status().await.map_err(|error| in_words(&error))?;
+    Ok(if status.obstacles.is_empty() { status.waiting } else { Vec::new() })
 }
 
 async fn flags(access: &Access, survey: &Survey) -> BTreeMap<MemberId, Flags> {

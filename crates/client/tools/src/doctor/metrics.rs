@@ -117,6 +117,10 @@ impl Metrics {
         self.histogram("etcd_disk_wal_fsync_duration_seconds", |_| true)
     }
 
+    pub(super) fn appends(&self) -> Option<Histogram> {
+        self.histogram("etcdd_journal_append_duration_seconds", |_| true)
+    }
+
     /// The round trips to each peer, by its hexadecimal ID.
     pub(super) fn round_trips(&self) -> BTreeMap<String, Histogram> {
         let name = "etcd_network_peer_round_trip_time_seconds";

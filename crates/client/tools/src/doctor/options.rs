@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use go::{parse_duration, parse_size};
+use go::{parse_period, parse_size};
 
 /// How a cluster is examined.
 #[derive(Clone, Debug)]
@@ -14,11 +14,18 @@ pub struct DoctorOptions {
     pub thresholds: Thresholds,
     /// The backups of the cluster, if they are to be checked.
     pub backups: Option<Backups>,
+    /// The flags that lead `etcdctl` to this cluster. Each advised command gets them.
+    pub etcdctl_flags: Vec<String>,
 }
 
 impl Default for DoctorOptions {
     fn default() -> Self {
-        Self { interval: Duration::from_secs(2), thresholds: Thresholds::default(), backups: None }
+        Self {
+            interval: Duration::from_secs(2),
+            thresholds: Thresholds::default(),
+            backups: None,
+            etcdctl_flags: Vec::new(),
+        }
     }
 }
 
@@ -27,12 +34,19 @@ impl Default for DoctorOptions {
 pub struct Backups {
     pub(super) target: String,
     pub(super) newest: Result<SystemTime, String>,
+    pub(super) cluster_id: Option<String>,
 }
 
 impl Backups {
     /// A target with the time of its newest backup, or with the reason why it has none.
     pub fn new(target: String, newest: Result<SystemTime, String>) -> Self {
-        Self { target, newest }
+        Self { target, newest, cluster_id: None }
+    }
+
+    /// Names the cluster of the newest backup by its ID, in hexadecimal.
+    #[must_use]
+    pub fn of_cluster(self, id: &str) -> Self {
+        Self { cluster_id: Some(id.to_owned()), ..self }
     }
 }
 
@@ -130,7 +144,7 @@ impl Thresholds {
             value: value.to_owned(),
             expected,
         };
-        let duration = || parse_duration(value).map_err(|_| invalid("a duration such as 90m"));
+        let duration = || parse_period(value).map_err(|_| invalid("a duration such as 90m"));
         let number = || value.parse::<u64>().map_err(|_| invalid("a whole number"));
         let size = || parse_size(value).ok_or_else(|| invalid("a size such as 500MB"));
         match name {

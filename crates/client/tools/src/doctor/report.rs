@@ -146,6 +146,14 @@ checks! {
     JournalFault "journal-fault",
     /// No member of a journal leads, although none reports a fault.
     NoLeader "no-leader",
+    /// The journal's database is slow, or another client of it is about to make it so.
+    JournalSlow "journal-slow",
+    /// A member votes, but serves no client.
+    MemberOutOfService "member-out-of-service",
+    /// A quota, the limit of a user or the memory limit has refused requests.
+    RequestsRefused "requests-refused",
+    /// All members support more than the cluster uses.
+    UpgradeUnfinished "upgrade-unfinished",
 }
 
 impl Report {

@@ -3,6 +3,7 @@
 mod agreement;
 mod journal;
 mod members;
+mod refusals;
 mod safety;
 mod space;
 mod timing;
@@ -22,6 +23,7 @@ pub(super) fn report(evidence: Evidence, options: &DoctorOptions) -> Report {
     timing::check(&evidence, thresholds, &mut report);
     agreement::check(&evidence, &mut report);
     space::check(&evidence, thresholds, &mut report);
+    refusals::check(&evidence, &mut report);
     safety::check(&evidence, options, &mut report);
     report.findings.sort_by_key(|finding| (finding.severity, finding.id));
     report.survey = Some(evidence.now);

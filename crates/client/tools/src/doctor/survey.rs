@@ -75,6 +75,9 @@ pub struct Member {
     pub is_leader: bool,
     /// Whether it answers.
     pub state: MemberState,
+    /// Whether it cannot be asked, but the member in this process has a connection to it.
+    #[serde(skip)]
+    pub is_connected: bool,
     /// Why it is down, or why its state is unknown.
     pub problem: Option<String>,
     /// The endpoint at which it has answered.
@@ -278,7 +281,12 @@ impl Member {
 
     /// Whether it answers all calls, unlike an ordinary learner.
     pub(super) fn serves(&self) -> bool {
-        !self.is_learner || self.is_replica
+        (!self.is_learner || self.is_replica) && self.out_of_service().is_none()
+    }
+
+    /// Its own words, if it is out of service.
+    pub(super) fn out_of_service(&self) -> Option<&String> {
+        self.status.as_ref()?.errors.iter().find(|error| error.starts_with(proto::OUT_OF_SERVICE))
     }
 
     fn listed(listed: etcdserverpb::Member) -> Self {
@@ -387,6 +395,7 @@ fn mark_disconnected(members: &mut [Member]) {
     let Some(Member { name, metrics: Some(metrics), .. }) = own.cloned() else { return };
     for member in members.iter_mut().filter(|member| member.state == MemberState::Unknown) {
         let active = metrics.labeled("etcd_network_active_peers", "Remote", &member.id.to_string());
+        member.is_connected = active.is_some_and(|connections| connections >= 1.0);
         if active.is_some_and(|connections| connections < 1.0) {
             member.state = MemberState::Down;
             member.problem = Some(format!("{name} has no connection to it"));
@@ -440,6 +449,7 @@ mod tests {
         let mut members = [1, 2, 3].map(|id| Member { id: MemberId(id), ..Member::default() });
         (members[0].state, members[0].metrics) = (MemberState::Up, Some(Metrics::parse(page)));
         mark_disconnected(&mut members);
+        assert_eq!(members.each_ref().map(|member| member.is_connected), [false, true, false]);
         let states = members.map(|member| member.state);
         assert_eq!(states, [MemberState::Up, MemberState::Unknown, MemberState::Down]);
     }

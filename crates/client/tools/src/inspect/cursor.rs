@@ -23,6 +23,8 @@ pub struct View {
     revision: i64,
     /// Whether the caller has asked for the current revision.
     pub(super) is_current: bool,
+    /// Whether the server finds no keys in a range without an end, as kine does.
+    needs_end: bool,
 }
 
 /// A position among the keys with a prefix.
@@ -39,6 +41,16 @@ pub(super) struct Cursor<'a> {
 /// The keys with a prefix, from `start` on.
 pub(super) fn rest(prefix: &[u8], start: &Bytes) -> Keys {
     if start.is_empty() { Keys::all() } else { Keys::range(start.clone(), prefix_end(prefix)) }
+}
+
+fn first(keys: Keys) -> Get {
+    Get::new(keys).keys_only().limit(1)
+}
+
+/// The keys from `start` on that are text. kine stores no others.
+fn up_to_text_end(start: &Bytes) -> Keys {
+    let start = if start.is_empty() { Bytes::from_static(&[1]) } else { start.clone() };
+    Keys::range(start, char::MAX.to_string())
 }
 
 /// The length of a key and its value.
@@ -59,10 +71,13 @@ impl View {
         prefix: &Bytes,
         revision: i64,
     ) -> Result<Self, ReadError> {
-        let mut view = Self { client, name, revision, is_current: revision == 0 };
+        let mut view = Self { client, name, revision, is_current: revision == 0, needs_end: false };
         let header = view.get(Get::new(rest(prefix, prefix)).count_only()).await?.header;
         if revision == 0 {
             view.revision = header.unwrap_or_default().revision;
+        }
+        if prefix.is_empty() && view.get(first(Keys::all())).await?.kvs.is_empty() {
+            view.needs_end = !view.get(first(up_to_text_end(prefix))).await?.kvs.is_empty();
         }
         Ok(view)
     }
@@ -88,7 +103,9 @@ impl View {
 impl Cursor<'_> {
     pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, ReadError> {
         if let Some(start) = self.start.take_if(|_| self.page.is_empty()) {
-            let get = Get::new(rest(&self.prefix, &start)).limit(self.page_keys as i64);
+            let is_open = self.prefix.is_empty() && self.view.needs_end;
+            let keys = if is_open { up_to_text_end(&start) } else { rest(&self.prefix, &start) };
+            let get = Get::new(keys).limit(self.page_keys as i64);
             let RangeResponse { kvs, more, .. } = self.view.get(get).await?;
             let last = kvs.last().filter(|_| more);
             self.start = last.map(|last| [&last.key[..], b"\0"].concat().into());

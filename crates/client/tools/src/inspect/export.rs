@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use client::Error;
 
 use super::cursor::{Cursor, View};
 use super::error::ReadError;
@@ -10,6 +11,9 @@ use super::lines::{Lease, Record};
 
 /// Leases whose TTL is remembered. They take a few megabytes.
 const LEASES_MAX: usize = 100_000;
+
+/// kine's answer to a question about a lease.
+const KINE_REFUSAL: &str = "lease time to live is not supported";
 
 /// The records of all keys with a prefix.
 #[derive(Debug)]
@@ -43,7 +47,12 @@ impl<'a> Export<'a> {
         if self.ttls.len() == LEASES_MAX {
             self.ttls.clear();
         }
-        let ttl_s = self.view.client.time_to_live(id).await.map_err(ReadError::Lease)?.granted_ttl;
+        let ttl_s = match self.view.client.time_to_live(id).await {
+            Ok(answer) => answer.granted_ttl,
+            // kine grants the TTL as the ID of a lease.
+            Err(Error::Refused { message, .. }) if message == KINE_REFUSAL => id,
+            Err(error) => return Err(ReadError::Lease(error)),
+        };
         self.ttls.insert(id, ttl_s);
         Ok(Lease { id, ttl_s })
     }

@@ -3,12 +3,15 @@
 use client::{Client, Error, Reason};
 use futures_util::future::join_all;
 use hyper::StatusCode;
+use proto::V2_DEPTH_MAX;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use serde_json::Value;
 
-use super::findings::{Facts, Finding, MemberFacts, V2Keys, findings};
+use super::findings::{Facts, Finding, MemberFacts, Severity, V2Keys, findings};
+use super::progress::Progress;
 use super::survey::{MigrateError, MigrateOptions, Program, Survey, Surveyed};
 use crate::page;
+use crate::shell::{addressed, endpoints_flag};
 
 /// Examines a running cluster, and says what to mend before its members are replaced. Some of them
 /// may run etcdd already.
@@ -28,13 +31,31 @@ pub async fn check(
     // With authentication, etcd 3.4 is a problem anyway.
     let has_users_of_3_4 =
         if has_auth == Ok(false) { has_users_of_3_4(client, &survey).await } else { Ok(false) };
-    Ok(findings(&Facts {
+    let progress = Progress::of(&survey).await?;
+    let mut found = findings(&Facts {
         members,
+        differences: comparison(progress),
         has_auth,
         has_users_of_3_4: has_users_of_3_4.map_err(in_words),
         is_downgrading: is_downgrading(&survey).await.map_err(in_words),
         free_bytes: options.free_bytes,
-    }))
+        kept_free_bytes: options.kept_free_bytes,
+    });
+    let flags = [endpoints_flag(&survey.endpoints)];
+    for finding in found.iter_mut().filter(|finding| finding.severity == Severity::Problem) {
+        finding.text = addressed(&finding.text, &flags);
+    }
+    Ok(found)
+}
+
+/// The differences between the members, and why others could not be compared.
+fn comparison(progress: Progress) -> Vec<String> {
+    // The topic about health has the errors that members report.
+    let uncompared = progress.problems.into_iter().filter(|one| !one.contains(" reports: "));
+    let advised = progress.differences.into_iter().map(|difference| {
+        format!("{difference}: save a snapshot of each member, and replace the one that is wrong")
+    });
+    advised.chain(uncompared).collect()
 }
 
 async fn examine(member: &Surveyed, options: &MigrateOptions) -> MemberFacts {
@@ -43,7 +64,7 @@ async fn examine(member: &Surveyed, options: &MigrateOptions) -> MemberFacts {
         None => V2Keys::Impossible,
         Some(contact) => {
             let (tls, within) = (options.tls.as_ref(), options.page_timeout);
-            v2_keys(page::get(&contact.endpoint, "/v2/keys", tls, within).await)
+            v2_keys(page::get(&contact.endpoint, "/v2/keys?recursive=true", tls, within).await)
         }
     };
     MemberFacts {
@@ -59,12 +80,22 @@ fn v2_keys(page: Result<(StatusCode, String), String>) -> V2Keys {
         Ok(page) => page,
         Err(why) => return V2Keys::Unknown(why),
     };
-    let listing: Value = serde_json::from_str(&text).unwrap_or_default();
+    let listing: Value = match serde_json::from_str(&text) {
+        Ok(listing) => listing,
+        Err(error) if error.to_string().starts_with("recursion limit") => return V2Keys::TooDeep,
+        Err(_) => Value::Null,
+    };
     match listing.get("node") {
+        Some(root) if depth(root) > V2_DEPTH_MAX => V2Keys::TooDeep,
         Some(root) => V2Keys::Listed(root["nodes"].as_array().map_or(0, Vec::len)),
         None if code == StatusCode::NOT_FOUND => V2Keys::Impossible,
         None => V2Keys::Unknown(format!("/v2/keys answers {code}")),
     }
+}
+
+/// The most levels of a key below this node of a listing.
+fn depth(node: &Value) -> usize {
+    node["nodes"].as_array().into_iter().flatten().map(|below| 1 + depth(below)).max().unwrap_or(0)
 }
 
 async fn has_auth(client: &Client, survey: &Survey) -> Result<bool, Error> {

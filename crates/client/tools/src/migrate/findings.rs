@@ -5,8 +5,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use go::format_size;
-use proto::ApplyRule;
 use proto::etcdserverpb::{Member, StatusResponse};
+use proto::{ApplyRule, V2_DEPTH_MAX};
 use urls::{Url, Urls};
 
 use super::survey::{Program, called};
@@ -47,6 +47,14 @@ pub struct Finding {
     pub text: String,
 }
 
+impl Finding {
+    /// A finding that must be mended before the move.
+    #[must_use]
+    pub fn problem(text: String) -> Self {
+        problem(text)
+    }
+}
+
 /// Whether a finding prevents the move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -72,11 +80,14 @@ impl fmt::Display for Severity {
 /// What is known about a cluster. An error says why a fact is unknown.
 pub(super) struct Facts {
     pub(super) members: Vec<MemberFacts>,
+    /// A sentence for each member that differs, or could not be compared.
+    pub(super) differences: Vec<String>,
     pub(super) has_auth: Result<bool, String>,
     /// Whether users exist, authentication is disabled, and a member runs etcd 3.4.
     pub(super) has_users_of_3_4: Result<bool, String>,
     pub(super) is_downgrading: Result<bool, String>,
     pub(super) free_bytes: Option<u64>,
+    pub(super) kept_free_bytes: u64,
 }
 
 pub(super) struct MemberFacts {
@@ -93,6 +104,8 @@ pub(super) enum V2Keys {
     Impossible,
     /// It serves the v2 API, and lists so many nodes in the root.
     Listed(usize),
+    /// One of them has too many levels.
+    TooDeep,
     /// They cannot be listed, for this reason.
     Unknown(String),
 }
@@ -116,7 +129,9 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let or_ok = |(found, text): (Vec<Finding>, &str)| {
         if found.is_empty() { vec![ok(text.to_owned())] } else { found }
     };
-    topics.into_iter().flat_map(or_ok).chain(passwords(facts)).chain([space(facts)]).collect()
+    let differences = facts.differences.iter().cloned().map(problem);
+    let found = topics.into_iter().flat_map(or_ok).chain(differences);
+    found.chain(passwords(facts)).chain([space(facts)]).collect()
 }
 
 fn health(members: &[MemberFacts]) -> Vec<Finding> {
@@ -137,7 +152,7 @@ fn health(members: &[MemberFacts]) -> Vec<Finding> {
         }
         found.extend(status.errors.iter().map(|error| {
             let error = error.trim().escape_debug();
-            problem(format!("{called} reports \"{error}\": mend that, and disarm all alarms"))
+            problem(format!("{called} reports \"{error}\": mend that first"))
         }));
     }
     found
@@ -239,6 +254,9 @@ fn v2(members: &[MemberFacts]) -> Vec<Finding> {
             // The list leaves out keys that begin with an underscore.
             V2Keys::Listed(0) => Some(warning(format!("{called} serves the v2 API: {V2_REMEDY}"))),
             V2Keys::Listed(_) => Some(warning(format!("{called} has v2 keys: {V2_REMEDY}"))),
+            V2Keys::TooDeep => Some(problem(format!(
+                "{called} has a v2 key of more than {V2_DEPTH_MAX} levels: delete it"
+            ))),
             V2Keys::Unknown(why) => Some(warning(format!(
                 "cannot find out whether {called} serves the v2 API ({why}): {V2_REMEDY}"
             ))),
@@ -283,7 +301,7 @@ fn peer_urls(members: &[MemberFacts]) -> Vec<Finding> {
 fn space(facts: &Facts) -> Finding {
     let statuses = facts.members.iter().filter_map(|member| member.status.as_ref());
     let largest = statuses.map(|status| status.db_size).fold(0, i64::max).unsigned_abs();
-    let needed = largest.saturating_mul(COPIES);
+    let needed = largest.saturating_mul(COPIES).saturating_add(facts.kept_free_bytes);
     let needs = format!("each member needs {} of free disk space", format_size(needed));
     match facts.free_bytes {
         None => warning(format!("{needs}: --data-dir checks that on the member's machine")),

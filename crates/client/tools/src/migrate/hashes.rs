@@ -8,7 +8,7 @@ use proto::MigrationAction;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::survey::{MigrateError, Program, Survey, Surveyed, decode};
+use super::survey::{MigrateError, Program, Survey, Surveyed, decode, is_out_of_service};
 
 /// How often all members are asked. Compactions are minutes apart, so one repetition is usually
 /// enough.
@@ -40,7 +40,8 @@ struct Hashed {
 type Answer = Option<Result<Hashed, MigrateError>>;
 
 pub(super) async fn hashes(survey: &Survey) -> Result<Hashes, MigrateError> {
-    let headers = survey.contacts().filter_map(|contact| contact.status.header);
+    let serving = survey.contacts().filter(|contact| !is_out_of_service(contact));
+    let headers = serving.filter_map(|contact| contact.status.header);
     let mut newest = headers.map(|header| header.revision).max().unwrap_or_default();
     for round in 0..ROUNDS_MAX {
         // If the newest revision is the compacted one, some releases of etcd refuse its number, and
@@ -101,6 +102,9 @@ async fn patiently(survey: &Survey, member: &Surveyed, revision: i64) -> Answer 
 /// etcdd then asks for the hash.
 async fn ask(survey: &Survey, member: &Surveyed, revision: i64) -> Answer {
     let id = member.listed.id;
+    if member.contact.as_ref().is_some_and(is_out_of_service) {
+        return None;
+    }
     if let Some(contact) = member.contact.as_ref().filter(|contact| !contact.status.is_learner) {
         return Some(directly(&contact.client, id, revision).await);
     }

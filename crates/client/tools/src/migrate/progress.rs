@@ -1,9 +1,16 @@
 //! How far the move of a cluster has come, and its next step.
 
+use std::slice;
+
 use client::Client;
 
 use super::hashes::hashes;
-use super::survey::{MigrateError, MigrateOptions, Program, Survey, called};
+use super::state::{self, odd_ones};
+use super::survey::{MigrateError, MigrateOptions, Program, Survey, Surveyed, called};
+use crate::shell::{addressed, endpoints_flag};
+
+/// The next step in a closed cluster. Scripts may wait for these words.
+const NOTHING: &str = "nothing; to go back to etcd, run `etcdctl migrate reopen`";
 
 /// The programs and the hashes of all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +22,12 @@ pub struct Progress {
     pub revision: i64,
     /// The members, in the order of their ids.
     pub members: Vec<MemberProgress>,
+    /// A sentence for each member that differs in its keys, revision, leases, users or roles.
+    pub differences: Vec<String>,
+    /// A sentence for each error that a member reports, or that has prevented the comparison.
+    pub problems: Vec<String>,
+    /// The flag that makes a command act on this cluster.
+    endpoints: String,
 }
 
 /// Which programs can be members of a cluster.
@@ -47,7 +60,7 @@ pub struct MemberProgress {
     pub is_leader: bool,
 }
 
-/// Finds out which program each member runs, and gets their hashes at one revision.
+/// Finds out which program each member runs, and compares their states.
 ///
 /// # Errors
 ///
@@ -68,29 +81,56 @@ impl Progress {
         hashes.all(|hash| Some(hash) == first)
     }
 
+    /// Whether all members serve and are known to be equal, so that one of them may be stopped.
+    #[must_use]
+    pub fn is_safe(&self) -> bool {
+        let is_well =
+            |one: &MemberProgress| one.hash.is_ok() && one.program != Program::Unreachable;
+        self.has_equal_states() && self.problems.is_empty() && self.members.iter().all(is_well)
+    }
+
+    /// Whether no difference was found.
+    #[must_use]
+    pub fn has_equal_states(&self) -> bool {
+        self.has_equal_hashes() && self.differences.is_empty()
+    }
+
     /// What the operator does next.
     #[must_use]
     pub fn next_step(&self) -> String {
+        let advice = self.advice();
+        if advice == NOTHING {
+            advice
+        } else {
+            addressed(&advice, slice::from_ref(&self.endpoints))
+        }
+    }
+
+    fn advice(&self) -> String {
         let members = &self.members;
-        if !self.has_equal_hashes() {
+        if !self.has_equal_states() {
             return self.remedy();
         }
         if let Some(member) = members.iter().find(|one| one.program == Program::Unreachable) {
-            return format!("start {}, or remove it; stop no other member", member.called());
+            return format!(
+                "start {}, and let its peers reach it; stop no other member",
+                member.called()
+            );
+        }
+        if let Some(problem) = self.problems.first() {
+            return format!("mend this before you change another member: {problem}");
         }
         if let Some(why) = members.iter().find_map(MemberProgress::lack_of_hash) {
             return format!("repeat this command before you change a member: {why}");
         }
         if let Some(learner) = members.iter().find(|member| member.is_learner) {
             let (called, id) = (learner.called(), learner.id);
-            return format!("make {called} a voter: etcdctl member promote {id:x}");
+            return format!("make {called} a voter: `etcdctl member promote {id:x}`");
         }
         // The leader comes last, so that there is only one election.
         let etcds = members.iter().filter(|member| matches!(member.program, Program::Etcd(_)));
         match (&self.state, etcds.min_by_key(|member| member.is_leader)) {
-            (ClusterState::Closed, _) => {
-                "nothing; to go back to etcd, run `etcdctl migrate reopen`".to_owned()
-            }
+            (ClusterState::Closed, _) => NOTHING.to_owned(),
             (ClusterState::OnlyEtcd, Some(member)) => {
                 format!("run `etcdctl migrate check`, then replace {} with etcdd", member.called())
             }
@@ -101,6 +141,18 @@ impl Progress {
 
     pub(super) async fn of(survey: &Survey) -> Result<Self, MigrateError> {
         let hashes = hashes(survey).await?;
+        let hashed = survey.members.iter().zip(&hashes.of_members);
+        let (hashed, values): (Vec<_>, Vec<u32>) =
+            hashed.filter_map(|(member, hash)| Some((member, *hash.as_ref().ok()?))).unzip();
+        let mut differences = odd_ones(&hashed, &values, "keys");
+        let mut problems: Vec<String> = survey.members.iter().flat_map(reported).collect();
+        // Without a leader, no member can show that it is up to date.
+        if survey.contacts().all(|contact| contact.status.leader != 0) {
+            match state::differences(survey).await {
+                Ok(found) => differences.extend(found),
+                Err(why) => problems.push(why),
+            }
+        }
         let state = match (&survey.etcdd, &survey.open) {
             (None, _) => ClusterState::OnlyEtcd,
             (Some(_), Some(version)) => ClusterState::Open(version.clone()),
@@ -117,29 +169,43 @@ impl Progress {
                 is_leader: member.contact.as_ref().is_some_and(|one| one.status.leader == id),
             }
         });
-        Ok(Self { state, revision: hashes.revision, members: members.collect() })
+        let (revision, endpoints) = (hashes.revision, endpoints_flag(&survey.endpoints));
+        Ok(Self { state, revision, members: members.collect(), differences, problems, endpoints })
     }
 
-    /// Why the cluster must not be closed, as far as the hashes tell. The cluster itself refuses
-    /// members that are unreachable or run etcd.
+    /// Why the cluster must not be closed, as far as the comparison tells. The cluster itself
+    /// refuses members that are unreachable or run etcd.
     pub(super) fn obstacles_to_finish(&self) -> Vec<String> {
         let differ = (!self.has_equal_hashes())
             .then(|| format!("the hashes differ at revision {}", self.revision));
         let etcdds = self.members.iter().filter(|member| member.program == Program::Etcdd);
-        differ.into_iter().chain(etcdds.filter_map(MemberProgress::lack_of_hash)).collect()
+        let found = self.differences.iter().chain(&self.problems).cloned();
+        differ
+            .into_iter()
+            .chain(found)
+            .chain(etcdds.filter_map(MemberProgress::lack_of_hash))
+            .collect()
     }
 
     /// The next step if hashes differ. While etcd is a member, a majority proves nothing, because
     /// all members that run one program can be wrong in the same way.
     fn remedy(&self) -> String {
         if self.state == ClusterState::Closed {
-            return "run `etcdctl member repair` for each member that differs from the majority"
-                .to_owned();
+            return "run `etcdctl member repair ID` for each member that differs".to_owned();
         }
         "save a snapshot of each member; then remove the members with wrong data, and add them \
          again with empty directories"
             .to_owned()
     }
+}
+
+/// A sentence for each error in the status of a member.
+fn reported(member: &Surveyed) -> impl Iterator<Item = String> {
+    let errors = member.contact.iter().flat_map(|contact| &contact.status.errors);
+    errors.map(|error| {
+        let error = error.trim().replace(char::is_control, " ");
+        format!("{} reports: {error}", called(member.listed.id, &member.listed.name))
+    })
 }
 
 impl MemberProgress {
@@ -168,7 +234,8 @@ mod tests {
             is_leader: id == 1,
         };
         let state = ClusterState::Open("3.6".to_owned());
-        Progress { state, revision: 9, members: (1..=3).map(member).collect() }
+        let (members, endpoints) = ((1..=3).map(member).collect(), "--endpoints=a".to_owned());
+        Progress { state, revision: 9, members, differences: vec![], problems: vec![], endpoints }
     }
 
     #[test]
@@ -187,9 +254,10 @@ mod tests {
     fn no_member_is_replaced_while_another_one_needs_attention() {
         let mut progress = cluster(1);
         progress.members[2].is_learner = true;
-        assert!(progress.next_step().ends_with("etcdctl member promote 3"));
+        assert!(progress.next_step().ends_with("etcdctl --endpoints=a member promote 3`"));
+        assert!(progress.is_safe());
         progress.members[2].hash = Err("it is behind".to_owned());
-        assert!(progress.has_equal_hashes());
+        assert!(progress.has_equal_hashes() && !progress.is_safe());
         assert!(progress.next_step().starts_with("repeat this command"));
         assert_eq!(progress.obstacles_to_finish(), ["member 3 (m3) has no hash (it is behind)"]);
         progress.members[2].program = Program::Unreachable;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use client::{Client, Code, Consistency, Error, Reason};
 use futures_util::future::join_all;
-use proto::MigrationAction;
 use proto::etcdserverpb::{Member, StatusResponse};
+use proto::{MigrationAction, OUT_OF_SERVICE};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -25,12 +25,20 @@ pub struct MigrateOptions {
     pub tls: Option<tls::Settings>,
     /// The free space on the disk of a member, if it is known.
     pub free_bytes: Option<u64>,
+    /// The free space that a member needs on that disk to accept writes.
+    pub kept_free_bytes: u64,
 }
 
 impl Default for MigrateOptions {
     fn default() -> Self {
         let page_timeout = Duration::from_secs(5);
-        Self { work_timeout: WORK_TIMEOUT, page_timeout, tls: None, free_bytes: None }
+        Self {
+            work_timeout: WORK_TIMEOUT,
+            page_timeout,
+            tls: None,
+            free_bytes: None,
+            kept_free_bytes: 0,
+        }
     }
 }
 
@@ -105,6 +113,8 @@ pub(super) struct Survey {
     pub(super) etcdd: Option<Contact>,
     /// The version of etcd for which that member says that the cluster is open.
     pub(super) open: Option<String>,
+    /// The endpoints at which the cluster was found.
+    pub(super) endpoints: Vec<String>,
 }
 
 pub(super) struct Surveyed {
@@ -171,12 +181,19 @@ impl Survey {
             Surveyed { listed, program, contact: contact.cloned() }
         };
         let members = list.members.into_iter().map(surveyed).collect();
-        Ok(Self { members, etcdd: None, open: None })
+        Ok(Self { members, etcdd: None, open: None, endpoints: client.endpoints().to_vec() })
     }
 
     /// Looks for a member that runs etcdd, and takes the programs of all members from it.
     pub(super) async fn find_etcdd(&mut self) -> Result<(), MigrateError> {
         let mut contacts: Vec<Contact> = self.contacts().cloned().collect();
+        // Such a member runs etcdd, and answers nothing else.
+        for member in &mut self.members {
+            if member.contact.as_ref().is_some_and(is_out_of_service) {
+                member.program = Program::Etcdd;
+            }
+        }
+        contacts.retain(|contact| !is_out_of_service(contact));
         contacts.sort_by_key(|contact| contact.status.is_learner);
         let mut failure = None;
         for contact in contacts {
@@ -204,6 +221,11 @@ impl Survey {
     pub(super) fn contacts(&self) -> impl Iterator<Item = &Contact> {
         self.members.iter().filter_map(|member| member.contact.as_ref())
     }
+}
+
+/// Whether the member says that its data is wrong.
+pub(super) fn is_out_of_service(contact: &Contact) -> bool {
+    contact.status.errors.iter().any(|error| error.starts_with(OUT_OF_SERVICE))
 }
 
 /// A member in a sentence.

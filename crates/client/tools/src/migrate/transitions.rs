@@ -6,7 +6,7 @@ use proto::MigrationAction;
 use super::progress::Progress;
 use super::survey::{MigrateError, MigrateOptions, Survey};
 
-/// Closes the cluster, if all members run etcdd and have the same hash.
+/// Closes the cluster, if all members run etcdd and have the same state.
 ///
 /// # Errors
 ///
@@ -21,7 +21,8 @@ pub async fn finish(client: &Client, options: &MigrateOptions) -> Result<(), Mig
     answer.map(drop).map_err(|error| explained(error, MigrateError::CannotFinish))
 }
 
-/// Opens the cluster for a version of etcd, such as `3.6`. Returns the version without a patch.
+/// Opens the cluster for a version of etcd, such as `3.6`. An empty one stands for the version from
+/// which the cluster came. Returns the version without a patch.
 ///
 /// # Errors
 ///
@@ -32,7 +33,13 @@ pub async fn reopen(
     options: &MigrateOptions,
 ) -> Result<String, MigrateError> {
     let (_, voter) = find_voter(client, options, MigrateError::CannotReopen).await?;
-    let answer = voter.migrate(MigrationAction::Reopen, version).await;
+    let mut answer = voter.migrate(MigrationAction::Reopen, version).await;
+    // Release 0.1.2 knows no origin.
+    if version.is_empty()
+        && matches!(answer, Err(Error::Refused { code: Code::InvalidArgument, .. }))
+    {
+        answer = voter.migrate(MigrationAction::Reopen, "3.7").await;
+    }
     answer.map_err(|error| explained(error, MigrateError::CannotReopen))
 }
 

@@ -64,7 +64,7 @@ impl Journaled {
             }
             (Next::Read, _) => self.read(),
         };
-        self.call = Some(call);
+        (self.call, self.called_at) = (Some(call), self.now);
         self.ticket = RequestTicket(self.ticket.0 + 1);
         Some(JournalEffect::Call { ticket: self.ticket, request })
     }
@@ -72,6 +72,9 @@ impl Journaled {
     /// Handles the answer to the call in flight.
     pub(super) fn answered(&mut self, ticket: RequestTicket, answer: Answer) {
         assert_eq!(ticket, self.ticket, "the answer is not for the call in flight");
+        if matches!(answer, Answer::Written(Ok(_)) | Answer::Read(Ok(_))) {
+            self.allowance = self.timing.allowance(self.now.since(self.called_at));
+        }
         match (self.call.take(), answer) {
             (Some(Call::Acquire { seen, term }), Answer::Written(result)) => match result {
                 Ok(_) => self.acquired(&seen, term),
@@ -86,6 +89,9 @@ impl Journaled {
             }
             (Some(Call::Read { .. }), Answer::Read(Err(_))) => self.failed(),
             (call, _) => panic!("the answer with {ticket:?} does not fit the call {call:?}"),
+        }
+        if let Standing::Leading(leader) = &mut self.standing {
+            leader.allowance = self.allowance;
         }
     }
 
@@ -167,6 +173,8 @@ impl Journaled {
         }
         // A member whose state machine is not behind would serve its clients sooner.
         let delay = if self.local.has_backlog() { self.timing.election } else { Duration::ZERO };
+        // A leader whose journal is slow keeps its term for longer, too.
+        let delay = if self.election.is_led_by_peer() { delay + self.allowance } else { delay };
         Some((expires_at + delay).max(self.silent_at()))
     }
 

@@ -112,6 +112,19 @@ fn a_slow_journal_causes_no_change_of_the_leader() {
 }
 
 #[test]
+fn writes_that_take_longer_than_a_tenure_succeed() {
+    let mut world = World::of(3);
+    world.latency = Duration::from_millis(1700);
+    world.run(20_000);
+    let term = world.head().term;
+    for _ in 0..5 {
+        world.put(2, "a");
+        world.run(4000);
+    }
+    assert_eq!((world.commands().len(), world.head().term), (5, term));
+}
+
+#[test]
 fn without_a_working_journal_there_is_no_leader_until_it_returns() {
     for mishap in [Mishap::Unreachable, Mishap::ReadOnly, Mishap::Full] {
         let mut world = World::of(3);

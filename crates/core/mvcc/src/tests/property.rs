@@ -68,6 +68,31 @@ fn check(dice: &mut Dice, world: &World, model: &Model) {
     check_changes(dice, world, model);
     check_memory(world);
     check_heads(world);
+    assert_eq!(world.snapshot.reader().heads_match_history(), Ok(true));
+}
+
+#[test]
+fn a_head_that_is_old_missing_or_changed_does_not_match_the_history() {
+    let head = |world: &World| world.snapshot.view().get(HEADS, b"a").expect("no faults");
+    for fault in ["old", "missing", "changed", "surplus"] {
+        let mut world = World::new();
+        world.put_each("a", &["1"]);
+        let old = head(&world).expect("the key exists");
+        world.put_each("a", &["2"]);
+        let mut newest = head(&world).expect("the key exists").to_vec();
+        let mut group = world.group();
+        match fault {
+            "old" => group.tables_mut().put(HEADS, b"a".to_vec(), old),
+            "missing" => group.tables_mut().delete(HEADS, b"a".to_vec()),
+            "surplus" => group.tables_mut().put(HEADS, b"b".to_vec(), newest),
+            _ => {
+                *newest.last_mut().expect("it ends with the value") = b'3';
+                group.tables_mut().put(HEADS, b"a".to_vec(), newest);
+            }
+        }
+        world.commit(group);
+        assert_eq!(world.snapshot.reader().heads_match_history(), Ok(false), "{fault}");
+    }
 }
 
 fn check_reads(dice: &mut Dice, world: &World, model: &Model, at: i64) {

@@ -40,7 +40,7 @@ const RECORD_OVERHEAD: usize = 256;
 /// follow the newest level, because different versions of this program may load the members of one
 /// cluster.
 const LOADED: CommonVersion =
-    CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level(2) };
+    CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::LOADED };
 
 /// Why a file with the empty record of `--bump-revision` cannot be loaded beside etcd. etcd treats
 /// it as a key that cannot be deleted, so no compaction removes it from the hash.
@@ -82,10 +82,20 @@ impl File<'_> {
 
     /// The fault for a sound file that a member of an open cluster cannot use.
     pub(super) fn unsuitable(&self, why: &str) -> Fault {
-        Fault::Io {
-            doing: format!("loading {} beside members of etcd", self.name),
-            error: why.into(),
+        Fault::Io { doing: self.loading(), error: why.into() }
+    }
+
+    /// Whether the fault is about the content of a file, so that another attempt would fail, too.
+    #[must_use]
+    pub fn is_refused_by(&self, fault: &Fault) -> bool {
+        match fault {
+            Fault::Io { doing, .. } => *doing == self.loading(),
+            fault => matches!(fault, Fault::Corrupt { .. }),
         }
+    }
+
+    fn loading(&self) -> String {
+        format!("loading {} beside members of etcd", self.name)
     }
 
     /// Parses a record of the bucket `key`.

@@ -5,6 +5,7 @@
 //! keeps [as JSON](crate::open::write_store).
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use backend::{Backend, Fault, Records, Table};
@@ -19,6 +20,7 @@ use crate::export::Export;
 use crate::level::Version;
 use crate::members::Members;
 use crate::open::V2Content;
+use crate::out_of_service::OutOfService;
 use crate::published::Published;
 use crate::tables::{self, AUTH_REVISION, DOWNGRADE};
 use crate::{downgrade, management};
@@ -116,10 +118,28 @@ pub fn stream_open(
     take(&mut MetaFirst { meta, rest })
 }
 
-/// Writes the members, the applied position and the versions.
-fn write_cluster(file: &File<'_>, scratch: &dyn Backend, state: &OpenState) -> Result<(), Fault> {
+/// Like [`stream_open`], for a file that this program cannot use. The records have only the members
+/// and the versions of the state, which is [out of service](Published::out_of_service).
+///
+/// # Errors
+///
+/// A fault of the scratch engine or of `take`.
+pub fn stream_out_of_service(
+    scratch: &dyn Backend,
+    state: &OpenState,
+    why: String,
+    take: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
+) -> Result<(), Fault> {
     let mut overlay = Overlay::new(scratch.view());
-    state.members.store(&mut overlay);
+    let open_version = write_members(&mut overlay, state);
+    OutOfService { index: state.applied.index, why }.write(&mut overlay, open_version);
+    scratch.write(overlay.into_batch())?;
+    take(&mut Export::of_view(scratch.view()))
+}
+
+/// Writes the members, the applied position and the versions. Returns the open version.
+fn write_members(overlay: &mut Overlay, state: &OpenState) -> Version {
+    state.members.store(overlay);
     overlay.put(tables::META, tables::APPLIED, tables::encode_position(state.applied));
     let open_version = state.open_version.without_patch();
     let open_version = state.version.map_or(open_version, |version| version.max(open_version));
@@ -127,6 +147,13 @@ fn write_cluster(file: &File<'_>, scratch: &dyn Backend, state: &OpenState) -> R
     if let Some(version) = state.version {
         overlay.put(tables::CLUSTER, CLUSTER_VERSION, format!("{version}"));
     }
+    open_version
+}
+
+/// Writes the same, and the file's downgrade.
+fn write_cluster(file: &File<'_>, scratch: &dyn Backend, state: &OpenState) -> Result<(), Fault> {
+    let mut overlay = Overlay::new(scratch.view());
+    write_members(&mut overlay, state);
     if let Some(json) = file.value(CLUSTER, DOWNGRADE, |json| Some(Vec::from(json)))? {
         overlay.put(tables::CLUSTER, DOWNGRADE, json);
     }

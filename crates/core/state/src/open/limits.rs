@@ -17,6 +17,7 @@ use crate::etcd_v2::{V2Effect, V2Request};
 use crate::level::{Level, Version, decode, encode, is_marked, raised_by};
 use crate::members::MemberChange;
 use crate::published::Published;
+use crate::undecoded::Undecoded;
 
 /// The end of every message of [`Forbidden`].
 const REMEDY: &str = "the cluster is open for etcd: run `etcdctl migrate finish` when all members \
@@ -72,8 +73,11 @@ impl Published {
             Some(Forbidden::Limits)
         } else if command.downgrade_info_set.is_some() || command.downgrade_version_test.is_some() {
             Some(Forbidden::Downgrade)
-        } else if command.cluster_version_set.is_some() {
-            Some(Forbidden::ClusterVersion)
+        } else if let Some(set) = &command.cluster_version_set {
+            // The version follows the members that run etcd when these are upgraded.
+            let is_later = |version: Version| Some(version) > self.cluster_version;
+            let is_of_etcd = set.ver.parse().is_ok_and(is_later) && self.cluster_version.is_some();
+            (!is_of_etcd).then_some(Forbidden::ClusterVersion)
         } else if is_oldest && command.auth_enable.is_some() {
             Some(Forbidden::Authentication)
         } else if is_oldest && sets_password(command) {
@@ -130,8 +134,8 @@ impl Published {
         Command { header: Some(header), ..command.clone() }.encode_to_vec().into()
     }
 
-    /// Whether a normal entry that a peer has forwarded may enter the log. It must not stop a
-    /// member.
+    /// Whether a normal entry that a peer has forwarded may enter the log. It must not take a
+    /// member out of service.
     #[must_use]
     pub fn admits_proposal(&self, data: &Bytes) -> bool {
         match (decode(data.clone()), self.open_version) {
@@ -147,7 +151,9 @@ impl Published {
             (Err(_), Some(version)) => match V2Request::read(data).map(|one| one.effect()) {
                 Some(Ok(V2Effect::Write(..))) => version < FIRST_WITHOUT_V2,
                 Some(Ok(V2Effect::Command(_) | V2Effect::Read)) => true,
-                Some(Err(_)) | None => false,
+                Some(Err(_)) => false,
+                None => Undecoded::read(data)
+                    .is_some_and(|command| command.incompatibility(&self.auth).is_none()),
             },
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! During an alarm, a doubt is only a guess. etcd 3.4 and 3.5 follow the newest rules again when
 //! they restart or install a snapshot, and the log does not show that. The doubt is reported
-//! anyway, because a false alarm does less harm than a silent difference.
+//! anyway, because it costs only a comparison of the members.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -22,10 +22,11 @@ use crate::Command;
 use crate::command::{Work, gate, takes_space};
 use crate::doubt::Doubt;
 use crate::keys::check_put_in_view;
+use crate::kinds::is_for_root;
 use crate::level::{Level, Version};
-use crate::management::{change, is_for_root};
+use crate::management::change;
 use crate::outcome::Refusal;
-use crate::permit::{self, Writers};
+use crate::permit::{self, Rules, Writers};
 use crate::published::Published;
 use crate::tables::lease_exists;
 use crate::txn::checked_operations;
@@ -58,7 +59,7 @@ impl Published {
         if let Err(refusal) = gate(&self.alarms, command) {
             return Ok(Err(refusal));
         }
-        if let Err(refusal) = check_permissions(&self.auth, view, command)? {
+        if let Err(refusal) = check_permissions(&self.auth, self.open_version, view, command)? {
             return Ok(Err(refusal));
         }
         if let Some(txn) = &command.txn {
@@ -113,7 +114,8 @@ impl Work<'_> {
 
     fn refusing_rules(&self, command: &Command, refusal: Refusal) -> Result<Vec<ApplyRule>, Fault> {
         let is_permitted = |command: &Command| {
-            check_permissions(&self.auth, self.group.tables(), command).map(|one| one.is_ok())
+            check_permissions(&self.auth, self.open_version, self.group.tables(), command)
+                .map(|one| one.is_ok())
         };
         let mut rules = Vec::new();
         if gate(&self.alarms, command).is_err() {
@@ -159,7 +161,7 @@ impl Work<'_> {
         {
             return Ok(alloc::vec![ApplyRule::GrantedRanges]);
         }
-        // A doubt can raise an alarm, so a command that changes nothing must not cause one.
+        // A doubt makes all members hash their keys, so it needs a command that changes something.
         if !rules.is_empty() && !self.would_change(command)? {
             rules.clear();
         }
@@ -207,10 +209,17 @@ fn operations(txn: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
 
 fn check_permissions(
     auth: &Auth,
+    open_version: Option<Version>,
     view: &dyn View,
     command: &Command,
 ) -> Result<Result<(), Refusal>, Fault> {
-    permit::command(auth, Level::FIRST, command, view, &mut Writers::default())
+    permit::command(
+        auth,
+        Rules::of(Level::FIRST, open_version),
+        command,
+        view,
+        &mut Writers::default(),
+    )
 }
 
 fn is_txn(op: &RequestOp) -> bool {

@@ -1,6 +1,7 @@
 //! Applying a command at the first level, with the effect that it has in etcd.
 
 use backend::Fault;
+use proto::ApplyRule;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 
@@ -9,9 +10,10 @@ use super::transitions::{ClusterTransition, transition};
 use crate::Command;
 use crate::answer::Answering;
 use crate::command::Work;
+use crate::doubt::Doubt;
 use crate::envelope::Envelope;
+use crate::halt::{Halt, check};
 use crate::level::{Level, Version, is_marked, known_from};
-use crate::machine::{Halt, check};
 use crate::outcome::{Outcome, Refusal};
 
 impl Work<'_> {
@@ -75,7 +77,11 @@ impl Work<'_> {
             Some(writes) if may_be_range => {
                 self.answering = Answering::Unwanted;
                 match self.chain(writes)? {
-                    Ok(_) => return Ok(Ok(Outcome::Done)),
+                    Ok(_) => {
+                        let rule = ApplyRule::RangesInTransactions;
+                        self.doubts.push(Doubt { index: self.position.index, rule });
+                        return Ok(Ok(Outcome::Done));
+                    }
                     Err(refusal) => refusal,
                 }
             }

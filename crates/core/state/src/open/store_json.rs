@@ -15,6 +15,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use units::NodeId;
 use v2store::{EVENTS_MAX, Node, Path};
@@ -40,7 +41,33 @@ pub struct StoreJson {
 pub fn read_store(json: &[u8]) -> Option<StoreJson> {
     let store: Value = serde_json::from_slice(json).ok()?;
     let top = &store.get("Root").filter(|root| root.is_object())?["Children"];
-    let cluster = &top["0"]["Children"];
+    Some(StoreJson { v2: read_v2(&store)?, ..read_cluster(&top["0"]["Children"])? })
+}
+
+/// Like [`read_store`], but skips the data of the v2 API, however deep it is.
+#[must_use]
+pub fn read_store_without_data(json: &[u8]) -> Option<StoreJson> {
+    #[derive(Deserialize)]
+    struct Store {
+        #[serde(rename = "Root")]
+        root: Root,
+    }
+    #[derive(Deserialize)]
+    struct Root {
+        #[serde(rename = "Children")]
+        children: Subtrees,
+    }
+    #[derive(Deserialize)]
+    struct Subtrees {
+        #[serde(rename = "0")]
+        cluster: Value,
+    }
+    let store: Store = serde_json::from_slice(json).ok()?;
+    read_cluster(&store.root.children.cluster["Children"])
+}
+
+/// The members and the version among the nodes of the cluster's own subtree.
+fn read_cluster(cluster: &Value) -> Option<StoreJson> {
     let mut members = Members::default();
     for (name, node) in children(&cluster["members"]) {
         let id = read_id(name)?;
@@ -53,7 +80,7 @@ pub fn read_store(json: &[u8]) -> Option<StoreJson> {
         Some(node) => Some(node["Value"].as_str()?.parse::<Version>().ok()?),
         None => None,
     };
-    Some(StoreJson { members, version, v2: read_v2(&store)? })
+    Some(StoreJson { members, version, v2: V2Content::default() })
 }
 
 /// The part of a parsed store that belongs to clients. Returns `None` if it is malformed.

@@ -32,12 +32,13 @@ use crate::outcome::{Outcome, Refusal};
 use crate::permit::Writers;
 use crate::published::Published;
 use crate::tables::{
-    AUTH, AUTH_REVISION, CLUSTER, FLOOR, OPEN, encode_position, is_first_auth_revision,
-    read_position,
+    AUTH, AUTH_REVISION, CLUSTER, FLOOR, OPEN, ORIGIN, damaged, encode_position,
+    is_first_auth_revision, read_position,
 };
 
 const FINISH_ID: u64 = b'F' as u64;
 const REOPEN_ID: u64 = b'O' as u64;
+const ORIGIN_ID: u64 = b'V' as u64;
 
 /// The oldest etcd that can be a member.
 const OLDEST: Version = Version::etcd(4);
@@ -69,6 +70,13 @@ pub fn reopen(members: &Members, version: Version) -> Command {
     command(REOPEN_ID, members, version)
 }
 
+/// The command that stores the [origin](Published::origin) of a cluster that was just closed. It
+/// has no effect below [`Level::CORRECTED`].
+#[must_use]
+pub fn remember_origin(version: Version) -> Command {
+    command(ORIGIN_ID, &Members::default(), version)
+}
+
 /// The transition that a command asks for, if it is [`finish`] or [`reopen`].
 #[must_use]
 pub fn transition(command: &Command) -> Option<ClusterTransition> {
@@ -92,6 +100,17 @@ pub fn seed(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
 }
 
 impl Published {
+    /// The version of etcd for which this closed cluster was open; `None` if that is not known.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn origin(&self) -> Result<Option<Version>, Fault> {
+        let Some(text) = self.snapshot.view().get(CLUSTER, ORIGIN)? else { return Ok(None) };
+        let version = str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
+        version.map(Some).ok_or_else(|| damaged(CLUSTER, "the origin cannot be read"))
+    }
+
     /// What prevents opening the cluster for etcd of this version, as sentences for the operator.
     ///
     /// # Errors
@@ -113,11 +132,17 @@ impl Published {
 }
 
 impl Work<'_> {
-    /// Applies [`finish`] or [`reopen`]. Returns `None` for any other command.
+    /// Applies [`finish`], [`reopen`] or [`remember_origin`]. Returns `None` unless the command is
+    /// one of the first two.
     pub(crate) fn apply_transition(
         &mut self,
         command: &Command,
     ) -> Result<Option<Result<Outcome, Refusal>>, Fault> {
+        if let Some((ORIGIN_ID, version, _)) = fields(command)
+            && self.level >= Level::CORRECTED
+        {
+            self.group.tables_mut().put(CLUSTER, ORIGIN, format!("{version}").into_bytes());
+        }
         let Some((transition, surveyed)) = parse(command) else { return Ok(None) };
         if surveyed != digest(&self.members) || !self.allows(transition)? {
             return Ok(Some(Err(Refusal::Unsupported)));
@@ -134,6 +159,7 @@ impl Work<'_> {
             ClusterTransition::Reopen(version) => {
                 self.remove_checkpoints(command)?;
                 self.open_v2()?;
+                self.group.tables_mut().delete(CLUSTER, ORIGIN);
                 if is_first_auth_revision(AUTH, AUTH_REVISION, &self.auth.revision().to_be_bytes())
                 {
                     self.group.tables_mut().delete(AUTH, AUTH_REVISION);
@@ -205,7 +231,8 @@ impl Cluster<'_> {
             ));
         } else if self.level < Level::MIGRATION {
             obstacles.push(format!(
-                "the cluster uses command level {}, and needs level {}: upgrade all members",
+                "the cluster uses command level {}, and needs level {}: upgrade all members, and \
+                 run `etcdctl upgrade finish`",
                 self.level,
                 Level::MIGRATION
             ));
@@ -248,17 +275,21 @@ fn command(id: u64, members: &Members, version: Version) -> Command {
 
 /// The transition in a command, and the digest of the members for which it was proposed.
 fn parse(command: &Command) -> Option<(ClusterTransition, u32)> {
+    match fields(command)? {
+        (FINISH_ID, _, digest) => Some((ClusterTransition::Finish, digest)),
+        (REOPEN_ID, version, digest) => Some((ClusterTransition::Reopen(version), digest)),
+        _ => None,
+    }
+}
+
+/// The id, the version and the digest with which [`command`] would make this command.
+fn fields(command: &Command) -> Option<(u64, Version, u32)> {
     let request = command.alarm.as_ref().filter(|one| one.action == i32::from(AlarmAction::Get))?;
     let [digest @ .., major_high, major_low, minor_high, minor_low] =
         request.member_id.to_be_bytes();
     let major = u16::from_be_bytes([major_high, major_low]);
     let minor = u16::from_be_bytes([minor_high, minor_low]);
-    let transition = match command.id {
-        FINISH_ID => ClusterTransition::Finish,
-        REOPEN_ID => ClusterTransition::Reopen(Version { major, minor, patch: 0 }),
-        _ => return None,
-    };
-    Some((transition, u32::from_be_bytes(digest)))
+    Some((command.id, Version { major, minor, patch: 0 }, u32::from_be_bytes(digest)))
 }
 
 fn digest(members: &Members) -> u32 {

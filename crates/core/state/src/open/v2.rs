@@ -11,12 +11,13 @@ use alloc::vec::Vec;
 
 use backend::{Backend, Fault, View};
 use mvcc::Overlay;
+use proto::V2_DEPTH_MAX;
 use v2store::{Action, Node, Request, Store};
 
 use crate::Command;
 use crate::command::Work;
+use crate::halt::Halt;
 use crate::level::Version;
-use crate::machine::Halt;
 use crate::members::MemberChange;
 use crate::published::Published;
 use crate::tables::{CLUSTER, V2_INDEX, damaged, each};
@@ -30,10 +31,6 @@ const FIXED_DIRECTORIES: Version = Version::etcd(5);
 /// The largest store with which a cluster is opened. Its JSON is several times as large, and the
 /// message of a snapshot has at most 64 MiB.
 const OPENED_BYTES_MAX: u64 = 8 << 20;
-
-/// The most levels of a key with which a cluster is opened. The parser of JSON allows 128 levels,
-/// and each directory takes two.
-const OPENED_DEPTH_MAX: usize = 60;
 
 /// What the clients of the v2 API have in a store of etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -103,7 +100,7 @@ pub(super) fn obstacle(view: &dyn View, version: Version) -> Result<Option<&'sta
     let fits_json = |node: &Node| {
         let depth = node.key().split(|byte| *byte == b'/').skip(1).count();
         let is_text = |bytes: &[u8]| str::from_utf8(bytes).is_ok();
-        depth <= OPENED_DEPTH_MAX && is_text(node.key()) && is_text(node.value())
+        depth <= V2_DEPTH_MAX && is_text(node.key()) && is_text(node.value())
     };
     Ok(if !store.has_data()? {
         None

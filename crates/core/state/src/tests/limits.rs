@@ -87,6 +87,29 @@ fn a_full_prefix_refuses_only_its_own_growth() {
 }
 
 #[test]
+fn a_count_of_the_proposer_is_continued_with_the_changes_since() {
+    // With four changed keys, the member counts all keys itself, and so finds the wrong count.
+    for (changed, excess) in [(&["a1", "a3"][..], 100), (&["a1", "a3", "a4"], 0)] {
+        let mut world = world();
+        for key in ["a1", "a2"] {
+            world.put(key, "12345");
+        }
+        let (published, wanted) = (world.published(), PrefixQuota::new("a", None, Some(9)));
+        let mut quota = published.limits().counted(&published.snapshot.reader(), &wanted).unwrap();
+        assert_eq!((quota.keys, quota.bytes), (2, 14));
+        quota.bytes += 100;
+        for key in changed.iter().chain(&["a1", "b"]) {
+            world.put(key, "1");
+        }
+        write(&mut world, &[op(delete("a2", ""))]).unwrap();
+        world.run(change_limits(&LimitChange::SetQuota(quota))).unwrap();
+        let stored = world.published().limits().list().quotas.remove(0);
+        assert_eq!((stored.keys, stored.bytes - excess), recount(&live(&world), b"a"));
+        assert_eq!(stored.counted_at, 0);
+    }
+}
+
+#[test]
 fn overlapping_deletions_free_each_key_once() {
     let mut world = world();
     for key in ["a1", "a2", "a3", "a4", "a5"] {

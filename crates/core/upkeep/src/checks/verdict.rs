@@ -7,13 +7,12 @@ use alloc::vec::Vec;
 use proto::etcdserverpb::AlarmType;
 use state::Members;
 use tracing::warn;
-use transport::CallError;
 use units::{Index, NodeId, planted};
 
 use crate::error::TaskError;
 use crate::facts::Facts;
 use crate::question::{Answer, Hashed};
-use crate::survey::Answers;
+use crate::survey::{Answers, is_unknown};
 
 /// The member in an alarm if no majority has the same data, as in etcd. It is also used if the
 /// answers depend on timing; see [`evaluate`].
@@ -103,8 +102,7 @@ pub(super) fn hashes(node: NodeId, revision: i64, answers: Answers) -> Vec<(Node
 pub(super) fn take_etcd(facts: &Facts, answers: &mut Answers) -> Vec<NodeId> {
     let mut taken = Vec::new();
     answers.retain(|id, answer| {
-        let is_etcd =
-            facts.is_open() && matches!(answer, Err(TaskError::Call(CallError::NoAnswer)));
+        let is_etcd = facts.is_open() && is_unknown(answer);
         taken.extend(is_etcd.then_some(*id));
         !is_etcd
     });
@@ -131,7 +129,7 @@ pub(super) fn comparable(
 
 /// Removes the hashes of etcd that can differ from all samples only because it is compacting.
 ///
-/// If no key exists at the revision, etcd also hashes the versions that its compaction has not
+/// If etcd keeps no key at the revision, it also hashes the versions that its compaction has not
 /// removed yet. An equal hash still counts, so that a learner can be promoted.
 pub(super) fn settled(
     mut of_etcd: Vec<(NodeId, Hashed)>,

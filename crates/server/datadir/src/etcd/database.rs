@@ -173,7 +173,7 @@ impl Database {
     }
 
     /// Like [`load`](Self::load), for a member of an open cluster.
-    pub(super) fn load_open(
+    pub(crate) fn load_open(
         &self,
         state: &OpenState,
         chosen: &ChosenStores,

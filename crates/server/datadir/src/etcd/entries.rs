@@ -10,6 +10,7 @@ use prost::Message;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 use state::auth::ROOT;
+use state::open::Undecoded;
 use state::open::V2Request;
 use state::{Auth, Command, Level, Members, Published, Version};
 use units::{Entry, EntryKind, Index};
@@ -31,7 +32,16 @@ fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
     if entry.kind != EntryKind::Normal || V2Request::of(entry).is_some() {
         return Ok(Command::default());
     }
-    state::decode(entry.data.clone()).map_err(|error| failed(entry, log, &error.to_string()))
+    state::decode(entry.data.clone()).or_else(|error| match Undecoded::read(&entry.data) {
+        Some(Undecoded::Harmless) => Ok(Command::default()),
+        Some(Undecoded::Like(command)) => Ok(*command),
+        _ => Err(failed(entry, log, &error.to_string())),
+    })
+}
+
+/// Whether etcd may have applied the entry, although this program cannot decode it.
+fn is_only_for_etcd(entry: &Entry, log: &Path) -> bool {
+    command(entry, log).is_err() && Undecoded::read(&entry.data).is_some()
 }
 
 /// Translates an entry of etcd. Up to the index `stored`, the database has the effects of all
@@ -47,6 +57,7 @@ pub(super) fn of_etcd(
     }
     let command = match V2Request::of(&entry) {
         Some(request) => of_v2(&request).map_err(|why| failed(&entry, log, why))?,
+        None if entry.index <= stored && is_only_for_etcd(&entry, log) => Command::default(),
         None => command(&entry, log)?,
     };
     let is_stored = entry.index <= stored && command.cluster_member_attr_set.is_none();
@@ -77,8 +88,11 @@ pub(super) fn with_result_of_etcd(
     }
 }
 
-/// Whether a member of an open cluster would stop at this entry.
+/// Whether a member of an open cluster could go out of service at this entry.
 pub(super) fn stops_member(entry: &Entry, version: Version, log: &Path) -> Result<bool, Error> {
+    if is_only_for_etcd(entry, log) {
+        return Ok(true);
+    }
     let command = command(entry, log)?;
     Ok(V2Request::of(entry).is_some_and(|request| !request.is_applicable())
         || state::open::incompatibility(&command, Some(version)).is_some())

@@ -123,20 +123,30 @@ pub fn hash_kv(path: &Path, asked: i64) -> Result<HashKv, Error> {
     // Up to the compacted revision, only the versions that are current at `revision` count. Unlike
     // an engine, the file does not link a version to the one that it supersedes.
     let (mut census, mut changed) = (Census::new(compactions), BTreeMap::new());
+    // etcd takes a key that the revision deletes for deleted, even if the revision puts it again.
+    let (mut deleted, mut put_again) = (BTreeSet::new(), BTreeSet::new());
     if compacted.0 > 0 {
         each_version(&file, revision, |stored, _| {
             census.count(stored);
+            if stored.at.main == revision {
+                let key = digest_of_key(stored);
+                if stored.tombstone {
+                    deleted.insert(key);
+                    put_again.remove(&key);
+                } else if deleted.contains(&key) {
+                    put_again.insert(key);
+                }
+            }
             if stored.at.main > compactions.finished && !creates(stored) {
                 changed.insert(digest_of_key(stored), stored.at);
             }
         })?;
     }
+    let keeps_none = usize::try_from(census.living()) == Ok(put_again.len());
     let mut hash = crc32c(KEY.as_bytes());
     each_version(&file, revision, |stored, (key, value)| {
         let is_superseded = changed.get(&digest_of_key(stored)).is_some_and(|at| *at > stored.at);
-        if stored.at.main > compacted
-            || !stored.tombstone && (!is_superseded || census.living() == 0)
-        {
+        if stored.at.main > compacted || !stored.tombstone && (!is_superseded || keeps_none) {
             hash = crc32c_append(crc32c_append(hash, key), value);
         }
     })?;

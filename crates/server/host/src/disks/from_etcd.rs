@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use backend::Fault;
+use backend::{Fault, Records, Table};
 use bolt::Reader;
 use bytes::Bytes;
 use consensus::Body;
@@ -22,8 +22,10 @@ use node::frame::{self, FrameError};
 use node::{Intake, Marker, SpoolTicket};
 use prost::Message;
 use proto::raftpb;
-use state::database::{Bucket, CONSISTENT_INDEX, File, KEY, META, OpenState, stream_open};
-use state::open::{StoreJson, V2Content, read_store};
+use state::database::{
+    Bucket, CONSISTENT_INDEX, File, KEY, META, OpenState, stream_open, stream_out_of_service,
+};
+use state::open::{StoreJson, V2Content, read_store, read_store_without_data};
 use state::{Members, Version};
 use transport::{ETCD_SNAPSHOT, Source};
 use units::{ConfState, Index, NodeId};
@@ -87,6 +89,8 @@ struct Header {
     frame: Bytes,
     marker: Marker,
     store: StoreJson,
+    /// Whether `store` lacks the data of the v2 API, because that cannot be parsed.
+    lacks_v2: bool,
 }
 
 impl EtcdSnapshots {
@@ -100,7 +104,8 @@ impl EtcdSnapshots {
         let open_version = self.latest.peek(|state| state.open_version());
         let open_version = open_version.ok_or(EtcdSnapshotError::Closed)?;
         let scratch = self.scratch.as_ref().ok_or(EtcdSnapshotError::NoScratch)?;
-        let Header { frame, marker, store } = read_header(from, self.latest.identity.node, header)?;
+        let Header { frame, marker, store, lacks_v2 } =
+            read_header(from, self.latest.identity.node, header)?;
         let spare = || self.free_space.spare();
         let mut conversion = self.spool.begin_conversion()?;
         let path = conversion.store_original(source, &spare)?;
@@ -112,12 +117,31 @@ impl EtcdSnapshots {
             if let Some(version) = state.version.filter(|version| *version > self.version) {
                 return Err(EtcdSnapshotError::TooNew(version));
             }
-            let directory = conversion.directory().join("engine");
-            fs::create_dir(&directory)?;
-            let engine = (scratch.open)(&directory)?;
-            stream_open(&file, &*engine, &state, &mut |records| {
-                conversion.store_records(records, &spare).map_err(fault)
-            })?;
+            let engine = |name: &str| -> Result<_, EtcdSnapshotError> {
+                let directory = conversion.directory().join(name);
+                fs::create_dir(&directory)?;
+                Ok((scratch.open)(&directory)?)
+            };
+            // A fault of the file arrives as a text in the error of the spool.
+            let mut failure = None;
+            let loaded = (!lacks_v2).then(|| engine("engine")).transpose()?.map(|engine| {
+                stream_open(&file, &*engine, &state, &mut |records| {
+                    let mut records = Observed { records, failure: &mut failure };
+                    conversion.store_records(&mut records, &spare).map_err(fault)
+                })
+            });
+            let why = match loaded.map(|loaded| loaded.map_err(|fault| failure.unwrap_or(fault))) {
+                None => Some("the keys of its v2 API are too deep".to_owned()),
+                Some(Err(fault)) if file.is_refused_by(&fault) => Some(fault.to_string()),
+                Some(loaded) => loaded.map(|()| None)?,
+            };
+            // Without a snapshot, this member could never acknowledge an entry again.
+            if let Some(why) = why {
+                let why = format!("whose snapshot it cannot use: {why}");
+                stream_out_of_service(&*engine("members")?, &state, why, &mut |records| {
+                    conversion.store_records(records, &spare).map_err(fault)
+                })?;
+            }
         }
         Ok((frame, conversion.finish()?))
     }
@@ -137,6 +161,18 @@ impl EtcdSnapshots {
     }
 }
 
+/// Records whose fault is kept.
+struct Observed<'a> {
+    records: &'a mut dyn Records,
+    failure: &'a mut Option<Fault>,
+}
+
+impl Records for Observed<'_> {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        self.records.next().inspect_err(|fault| *self.failure = Some(fault.clone()))
+    }
+}
+
 /// Parses a header that begins with [`ETCD_SNAPSHOT`].
 fn read_header(from: NodeId, to: NodeId, header: &[u8]) -> Result<Header, EtcdSnapshotError> {
     let wire = header.strip_prefix(ETCD_SNAPSHOT).ok_or(FrameError::Malformed)?;
@@ -148,12 +184,15 @@ fn read_header(from: NodeId, to: NodeId, header: &[u8]) -> Result<Header, EtcdSn
     };
     let wire = raftpb::Message::decode(whole.slice(1..)).map_err(|_| FrameError::Malformed)?;
     let json = wire.snapshot.and_then(|snapshot| snapshot.data).unwrap_or_default();
-    let store = if json.is_empty() {
-        StoreJson { members: Members::default(), version: None, v2: V2Content::default() }
+    let whole = if json.is_empty() {
+        Some(StoreJson { members: Members::default(), version: None, v2: V2Content::default() })
     } else {
-        read_store(&json).ok_or(EtcdSnapshotError::Store)?
+        read_store(&json)
     };
-    Ok(Header { frame: frame::encode(&message, Intake::Open), marker: marker.clone(), store })
+    let lacks_v2 = whole.is_none();
+    let store = whole.or_else(|| read_store_without_data(&json)).ok_or(EtcdSnapshotError::Store)?;
+    let frame = frame::encode(&message, Intake::Open);
+    Ok(Header { frame, marker: marker.clone(), store, lacks_v2 })
 }
 
 /// Opens a file. Without the check of its buckets, any bbolt file would pass as an empty keyspace.

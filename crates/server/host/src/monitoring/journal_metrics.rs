@@ -1,6 +1,7 @@
 //! The metrics of a member that has a journal.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use journal::{Error, Fault, FaultKind, Head};
 use metrics::{Counter, Histogram, Page};
@@ -15,11 +16,18 @@ pub(crate) struct JournalMetrics {
     pub(crate) appends: Histogram,
     /// The checkpoints that this member has stored.
     pub(crate) checkpoints: Counter,
+    /// The last result of [`Journal::held_transactions`](journal::Journal::held_transactions).
+    pub(crate) held: AtomicU64,
 }
 
 impl JournalMetrics {
     pub(super) fn new(appends: Histogram) -> Self {
-        Self { calls: Mutex::default(), appends, checkpoints: Counter::default() }
+        Self {
+            calls: Mutex::default(),
+            appends,
+            checkpoints: Counter::default(),
+            held: AtomicU64::new(0),
+        }
     }
 
     /// Counts a call.
@@ -47,6 +55,7 @@ impl JournalMetrics {
             page.add("etcdd_journal_calls_total", &[("call", call), ("outcome", outcome)], count);
         }
         page.histogram("etcdd_journal_append_duration_seconds", &[], &self.appends);
+        page.add("etcdd_journal_held_transactions", &[], self.held.load(Ordering::Relaxed));
         page.add("etcdd_journal_checkpoints_total", &[], self.checkpoints.get());
     }
 }

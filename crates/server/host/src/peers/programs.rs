@@ -56,7 +56,12 @@ impl Peers {
             return Some(ETCDD.to_owned());
         }
         match self.call(id, Question::Standing(())).await.ok()? {
-            Ok(bytes) if matches!(Answer::from_wire(&bytes), Some(Answer::Standing(_))) => {
+            Ok(bytes)
+                if matches!(
+                    Answer::from_wire(&bytes),
+                    Some(Answer::Standing(_) | Answer::OutOfService(_))
+                ) =>
+            {
                 return Some(ETCDD.to_owned());
             }
             Err(CallError::TimedOut) => return None,

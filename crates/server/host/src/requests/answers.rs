@@ -6,12 +6,13 @@ use std::time::Instant;
 use hosting::Ids;
 use journal::FaultKind;
 use node::Ticket;
+use proto::upgradepb::StatusResponse;
 use state::Level;
 use state::open::ClusterTransition;
 use state::read::hash_kv;
 use units::{LeaseId, NodeId, Revision};
 use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, Question};
-use upkeep::{Event, QuestionId};
+use upkeep::{Event, QuestionId, UpgradeAction};
 
 use super::{LeaseKeys, Leases, MemberChanges};
 use crate::disks::{CompactionHashes, KeyspaceHash, Reads};
@@ -51,12 +52,7 @@ impl Answers {
             Question::JournalFull(()) => {
                 Ok(Answer::JournalFull(self.latest.journal_refusal() == Some(FaultKind::Full)))
             }
-            _ => {
-                let id = self.ids.draw();
-                let answer = self.queues.questions.register(Ticket(id)).ok()?;
-                self.queues.upkeep.post(Event::Asked { id: QuestionId(id), question });
-                return answer.await.ok()?;
-            }
+            _ => return self.ask_upkeep(|id| Event::Asked { id, question }).await.ok()?,
         };
         Some(answer.unwrap_or_else(Answer::from))
     }
@@ -70,14 +66,32 @@ impl Answers {
         if self.latest.journal.is_some() && matches!(transition, ClusterTransition::Reopen(_)) {
             return Err(Error::NotCapable);
         }
-        let id = self.ids.draw();
-        let answer = self.queues.questions.register(Ticket(id))?;
-        self.queues.upkeep.post(Event::Migrate { id: QuestionId(id), transition });
-        match answer.await.ok().flatten().ok_or(Error::Stopped)?.into_result()? {
+        let answer = self.ask_upkeep(|id| Event::Migrate { id, transition }).await?;
+        match answer.ok_or(Error::Stopped)?.into_result()? {
             Answer::Done(()) => Ok(Ok(())),
             Answer::Prevented(obstacles) => Ok(Err(obstacles.reasons)),
             _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
         }
+    }
+
+    /// Has upkeep ask for the releases of the members, and perhaps raise the level.
+    pub(crate) async fn upgrade(&self, action: UpgradeAction) -> Result<StatusResponse, Error> {
+        let answer = self.ask_upkeep(|id| Event::Upgrade { id, action }).await?;
+        match answer.ok_or(Error::Stopped)?.into_result()? {
+            Answer::Releases(status) => Ok(status),
+            _ => Err(Error::TimedOut(TimeoutCause::Unknown)),
+        }
+    }
+
+    /// Gives upkeep an event with a new id, and waits for its answer.
+    pub(crate) async fn ask_upkeep(
+        &self,
+        event: impl FnOnce(QuestionId) -> Event,
+    ) -> Result<Option<Answer>, Error> {
+        let id = self.ids.draw();
+        let answer = self.queues.questions.register(Ticket(id))?;
+        self.queues.upkeep.post(event(QuestionId(id)));
+        answer.await.map_err(|_| Error::Stopped)
     }
 
     async fn renewed(&self, id: LeaseId) -> Result<Answer, Error> {
@@ -101,6 +115,10 @@ impl Answers {
 
     /// A hash of this member's keyspace at the revision; 0 is the newest.
     async fn hashed(&self, revision: Revision) -> Result<Hashed, Error> {
+        // A leader that runs etcd would raise the alarm CORRUPT.
+        if self.latest.is_out_of_service() {
+            return Err(Error::Unhealthy);
+        }
         if let Some(kept) = self.hashes.find(revision).await {
             // The kept answer has the newest revision from the time of the compaction.
             return Ok(Hashed { newest: self.latest.published().snapshot.revision().0, ..kept });

@@ -1,6 +1,7 @@
 //! Requests about leases. Only the leader knows the deadlines of leases, so other members ask it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use machine_etcd::{Answer as Reading, Request};
@@ -22,10 +23,6 @@ use crate::peers::Peers;
 /// about a lease. etcd's value.
 const APPLYING_MAX: Duration = Duration::from_secs(1);
 
-/// If a leader has not handled its timers for this many heartbeat intervals, another leader may
-/// have been elected. It then asks a quorum before it answers a question about a lease.
-const HEARTBEATS_MISSED_MAX: u32 = 3;
-
 /// Whether the answer to a question about a lease includes its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseKeys {
@@ -43,6 +40,8 @@ pub(crate) struct Leases {
     pub(crate) peers: Arc<Peers>,
     pub(crate) reads: Arc<Reads>,
     pub(crate) requests: Arc<Requests>,
+    /// The number of the node's stalls after which a quorum has confirmed its leadership.
+    pub(crate) confirmed_stalls: AtomicU64,
 }
 
 impl Leases {
@@ -168,7 +167,6 @@ impl Leases {
     }
 
     async fn renew(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        self.ensure_leadership().await?;
         if self.config.renewals_wait {
             let applied = timeout(APPLYING_MAX, self.apply_committed()).await;
             applied.unwrap_or(Err(Error::TimedOut(TimeoutCause::Applying)))?;
@@ -182,6 +180,8 @@ impl Leases {
             };
             match renewal {
                 Renewal::Renewed { ttl_s } => {
+                    // This follows the renewal, because the process can be stopped at any moment.
+                    self.ensure_leadership().await?;
                     self.metrics.leases.renewed.add(1);
                     return Ok(Some(ttl_s));
                 }
@@ -210,19 +210,25 @@ impl Leases {
             LeaseKeys::Named => self.reads.read(move |published| lease_keys(published, id)).await?,
             LeaseKeys::Omitted => Vec::new(),
         };
-        Ok(Some(TimeToLive { remaining_s: left.remaining_s, ttl_s: left.ttl_s, keys: named }))
+        // A new leader gives leases more time, but as in etcd none shows more than its TTL.
+        Ok(Some(TimeToLive {
+            remaining_s: left.remaining_s.min(left.ttl_s),
+            ttl_s: left.ttl_s,
+            keys: named,
+        }))
     }
 
-    /// Makes sure that this member still leads. If it has not handled its timers for a while,
-    /// another leader may have been elected, so this asks a quorum.
+    /// Makes sure that this member still leads. If it has stalled since a quorum confirmed that,
+    /// another leader may have been elected, so this asks a quorum again.
     async fn ensure_leadership(&self) -> Result<(), Error> {
-        if self.requests.effects.since_timers()
-            <= self.config.consensus.heartbeat * HEARTBEATS_MISSED_MAX
-        {
+        let stalls = self.requests.effects.stalls();
+        if stalls == Some(self.confirmed_stalls.load(Ordering::Relaxed)) {
             return Ok(());
         }
         let span = self.config.request_timeout;
-        self.requests.linearize(span).await.map_err(|_| Error::NotPrimary)
+        self.requests.linearize(span).await.map_err(|_| Error::NotPrimary)?;
+        self.confirmed_stalls.fetch_max(stalls.unwrap_or(0), Ordering::Relaxed);
+        Ok(())
     }
 
     /// Waits until this member has applied every entry that it knows to be committed.

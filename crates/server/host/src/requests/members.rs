@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use state::{Member, MemberChange, Members, Refusal};
+use state::{Level, Member, MemberChange, Members, Refusal};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use tracing::{error, warn};
 use units::NodeId;
@@ -27,6 +28,8 @@ pub(crate) struct MemberChanges {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) requests: Arc<Requests>,
+    /// Is held while a learner is added.
+    pub(crate) adding: Mutex<()>,
 }
 
 impl MemberChanges {
@@ -36,6 +39,10 @@ impl MemberChanges {
             warn!("error" = %forbidden, "rejecting a change of members");
             return Err(Error::NotCapable);
         }
+        let _adding = match &change {
+            MemberChange::Add(member) if member.is_learner => self.admit_learner(&change).await?,
+            _ => None,
+        };
         match &change {
             MemberChange::Add(member) => self.may_add(member),
             MemberChange::Promote { id } => return self.promote(*id, None).await,
@@ -46,6 +53,24 @@ impl MemberChanges {
             log_lines::members::unsafe_change(self.latest.identity.node, &change, *error)
         })?;
         self.change_and_log(&change).await
+    }
+
+    /// Applies this member's limit of learners, where the state machine applies none. The guard
+    /// keeps the next request waiting until this one has ended.
+    async fn admit_learner(
+        &self,
+        change: &MemberChange,
+    ) -> Result<Option<MutexGuard<'_, ()>>, Error> {
+        if self.latest.peek(|state| state.level < Level::CORRECTED) {
+            return Ok(None);
+        }
+        let guard = self.adding.lock().await;
+        self.requests.linearize(self.config.request_timeout).await?;
+        let limit = self.config.state.learners_max;
+        match self.latest.peek(|state| state.members.admit(change, limit)) {
+            Err(Refusal::TooManyLearners) => Err(Refusal::TooManyLearners.into()),
+            _ => Ok(Some(guard)),
+        }
     }
 
     async fn change_and_log(&self, change: &MemberChange) -> Result<Arc<Members>, Error> {

@@ -15,6 +15,7 @@ use tracing::{debug, info, warn};
 use units::NodeId;
 
 use super::Requests;
+use super::handover::Handover;
 use crate::config::Config;
 use crate::error::{Error, StopReason, TimeoutCause};
 use crate::latest::{JournalHealth, Latest};
@@ -25,6 +26,9 @@ use crate::shutdown::Shutdown;
 /// of a process does not cost it its ID, and a gone one does not delay an upgrade for long.
 const EXPIRY_TIMEOUTS: u32 = 10;
 
+/// A leader that has heard no member for this many election timeouts suspects its own peer URL.
+const DEAF_TIMEOUTS: u32 = 2;
+
 /// A member with this member's peer URL is running if another leader has kept it for this many
 /// election timeouts. That is well after its expiry.
 const TWIN_TIMEOUTS: u32 = 2 * EXPIRY_TIMEOUTS;
@@ -33,6 +37,7 @@ const TWIN_TIMEOUTS: u32 = 2 * EXPIRY_TIMEOUTS;
 pub(crate) struct Registration {
     pub(crate) peer_urls: Vec<String>,
     pub(crate) config: Arc<Config>,
+    pub(crate) handover: Handover,
     pub(crate) health: Arc<JournalHealth>,
     pub(crate) latest: Arc<Latest>,
     pub(crate) peers: Arc<Peers>,
@@ -159,6 +164,10 @@ impl Registration {
             let Ok(status) = self.requests.status().await else { continue };
             let rounds = |id: NodeId| (id, silences.get(&id).unwrap_or(&0) + 1);
             silences = self.unheard(&status.consensus.peers).into_iter().map(rounds).collect();
+            let deaf = silences.values().filter(|rounds| **rounds >= DEAF_TIMEOUTS).count();
+            if deaf + 1 == self.members().current.len() {
+                self.hand_over(silences.keys().copied().collect()).await;
+            }
             for (id, rounds) in &silences {
                 if *rounds >= EXPIRY_TIMEOUTS && self.latest.leads() {
                     self.remove(*id, "it has not answered the leader").await;
@@ -166,6 +175,20 @@ impl Registration {
             }
         }
         self.shutdown.stop_removed();
+    }
+
+    /// Hands leadership to one of these members, if it answers a call. The answer takes this
+    /// member's own connection, so it arrives although this member's peer URL does not work.
+    async fn hand_over(&self, unheard: Vec<NodeId>) {
+        for id in unheard {
+            if self.answers(id).await {
+                warn!("peer-urls" = ?self.peer_urls, "no member reaches this leader's peer URL");
+                // This member cannot hear the new leader, so even a success times out.
+                _ = timeout(self.config.consensus.election_timeout, self.handover.transfer(id))
+                    .await;
+                return;
+            }
+        }
     }
 
     /// The other members that this leader has not heard for an election timeout.

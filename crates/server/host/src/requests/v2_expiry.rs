@@ -39,7 +39,10 @@ pub(crate) async fn run(requests: Arc<Requests>, reads: Arc<Reads>) {
             continue;
         }
         let now_ns = i64::try_from(unix_ms().saturating_mul(1_000_000)).unwrap_or(i64::MAX);
-        if !latest.leads() || next_ns.is_none_or(|next_ns: i64| next_ns > now_ns) {
+        if !latest.leads()
+            || latest.is_out_of_service()
+            || next_ns.is_none_or(|next_ns: i64| next_ns > now_ns)
+        {
             continue;
         }
         let sync = command(&Request::sync(now_ns));

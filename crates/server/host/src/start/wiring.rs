@@ -7,7 +7,7 @@ use budget::Memory;
 use hosting::{Clock, Ids, Spool};
 use node::Event;
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
+use tokio::sync::{Mutex, Semaphore, mpsc};
 use transport::{Peer, Transport};
 
 use crate::config::{Config, Journaling};
@@ -24,8 +24,8 @@ use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
 use crate::requests::{
-    Answers, Handover, Leases, MemberChanges, ReadGroups, Registration, Requests, doubts,
-    full_journal, own_proposals, v2_expiry,
+    Answers, Handover, Leases, MemberChanges, ReadGroups, Registration, Requests, full_journal,
+    own_proposals, v2_expiry,
 };
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
@@ -162,8 +162,8 @@ impl Foundation {
             second_engine: Arc::default(),
             snapshot_states: parking_lot::Mutex::default(),
             lease_memory: LeaseMemory::new(&self.memory, self.latest.published().leases),
-            may_differ: Notify::new(),
             tokens: Arc::new(Tokens::new(config.token_ttl)),
+            stalls: AtomicU64::new(0),
             timers_handled_ms: AtomicU64::new(0)
         }));
         if let Some(journaling) = &self.journaling {
@@ -197,13 +197,16 @@ impl Foundation {
     ) -> Option<Arc<Registration>> {
         effects.shutdown.spawn(own_proposals::run(Arc::clone(requests), proposals));
         effects.shutdown.spawn(v2_expiry::run(Arc::clone(requests), Arc::clone(&effects.reads)));
-        effects.shutdown.spawn(doubts::run(Arc::clone(requests)));
         let (journaling, health) = (self.journaling.as_ref()?, self.latest.journal.clone()?);
         effects.shutdown.spawn(full_journal::run(Arc::clone(requests), Arc::clone(&health)));
         let registration = Arc::new(wire!(Registration {
             effects: [config, latest, peers, shutdown],
             journaling: [peer_urls];
             health,
+            handover: wire!(Handover {
+                requests: [config, latest, peers];
+                requests: Arc::clone(requests)
+            }),
             requests: Arc::clone(requests)
         }));
         effects.shutdown.spawn(Arc::clone(&registration).run());
@@ -223,11 +226,11 @@ impl Foundation {
         }));
         let leases = Arc::new(wire!(Leases {
             effects: [config, latest, metrics, peers, reads];
-            requests: Arc::clone(&requests)
+            requests: Arc::clone(&requests), confirmed_stalls: AtomicU64::new(0)
         }));
         let members = Arc::new(wire!(MemberChanges {
             requests: [config, latest, metrics, peers];
-            requests: Arc::clone(&requests)
+            requests: Arc::clone(&requests), adding: Mutex::default()
         }));
         let answers = wire!(Answers {
             self: [ids, latest, metrics, queues],

@@ -21,7 +21,7 @@ use pipeline::{
 use state::open::Doubt;
 use state::{Applied, Command, Compacted, Machine, Published, TABLES};
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tracing::{error, info, warn};
 use transport::{Source, UnreadableSnapshot};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
@@ -68,6 +68,10 @@ impl JournalJobs {
     }
 }
 
+/// If a leader has not handled its timers for this many heartbeat intervals, another leader may
+/// have been elected.
+const HEARTBEATS_MISSED_MAX: u32 = 3;
+
 /// The key of the field `put`. Fields are encoded in the order of their numbers, so an encoded put
 /// begins with it, and its header follows.
 const PUT_KEY: u8 = 4 << 3 | 2;
@@ -99,10 +103,10 @@ pub(crate) struct Effects {
     /// The state of each peer's newest snapshot in an open cluster. The records of the snapshot
     /// keep that state alive.
     pub(crate) snapshot_states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
-    /// Is notified when this member has refused an entry that another member has applied.
-    pub(crate) may_differ: Notify,
     /// When the node last handled its timers, in milliseconds.
     pub(crate) timers_handled_ms: AtomicU64,
+    /// How often the node has handled its timers so late that another leader may have been elected.
+    pub(crate) stalls: AtomicU64,
 }
 
 impl Environment for Effects {
@@ -309,16 +313,26 @@ impl Effects {
         Ok(())
     }
 
-    /// For how long the node has not handled its timers.
-    pub(crate) fn since_timers(&self) -> Duration {
-        let handled = Duration::from_millis(self.timers_handled_ms.load(Ordering::Relaxed));
-        self.clock.now().0.saturating_sub(handled)
+    /// The number of times that the node has stalled; `None` while it stalls. After each, it can
+    /// take itself for the leader until the first answer of a peer arrives.
+    pub(crate) fn stalls(&self) -> Option<u64> {
+        let is_stalled = self.is_stalled_at(self.clock.now());
+        (!is_stalled).then(|| self.stalls.load(Ordering::SeqCst))
+    }
+
+    fn is_stalled_at(&self, now: Time) -> bool {
+        let handled = Duration::from_millis(self.timers_handled_ms.load(Ordering::SeqCst));
+        now.0.saturating_sub(handled) > self.config.consensus.heartbeat * HEARTBEATS_MISSED_MAX
     }
 
     /// Counts if a leader has handled its timers so late that its followers missed a heartbeat.
     fn note_timers_handled(&self, now: Time) {
+        // This comes first, so that no thread sees the timers handled and the stall uncounted.
+        if self.is_stalled_at(now) {
+            self.stalls.fetch_add(1, Ordering::SeqCst);
+        }
         let ms = u64::try_from(now.0.as_millis()).unwrap_or(u64::MAX);
-        let former = Duration::from_millis(self.timers_handled_ms.swap(ms, Ordering::Relaxed));
+        let former = Duration::from_millis(self.timers_handled_ms.swap(ms, Ordering::SeqCst));
         let is_late = now.0.saturating_sub(former) > 2 * self.config.consensus.heartbeat;
         if is_late && self.latest.leads() && self.latest.published().members.current.len() > 1 {
             self.metrics.late_heartbeats.add(1);
@@ -361,11 +375,10 @@ impl Effects {
         Ok(())
     }
 
-    /// Has the alarm CORRUPT raised if a member lacks the rule by which an entry was refused.
+    /// Logs a doubt if a member lacks its rule. Upkeep compares the members in any case.
     fn note_doubt(&self, doubt: &Doubt) {
         if let Some((peer, release)) = self.peers.etcd_without(doubt.rule) {
             log_lines::doubt(doubt, peer, release);
-            self.may_differ.notify_one();
         }
     }
 
@@ -432,6 +445,9 @@ impl Effects {
         records: Snapshot,
     ) -> Result<(Bytes, Box<dyn Source>), UnreadableSnapshot> {
         let state = self.snapshot_states.lock().remove(&to).and_then(|state| state.upgrade());
+        if state.as_ref().is_some_and(|state| state.out_of_service().is_some()) {
+            return Err(UnreadableSnapshot("this member is out of service".into()));
+        }
         if self.peers.etcd_release(to).is_none() {
             return Ok((header, Box::new(Export::new(records))));
         }

@@ -5,6 +5,7 @@
 //! until the database answers.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 use std::thread::Builder;
@@ -23,6 +24,9 @@ use crate::shutdown::catch_panic;
 /// The connection is closed after this time without a call. A leader and a member that looks for
 /// one make calls more often, so only followers close theirs.
 const REST_AFTER: Duration = Duration::from_secs(5);
+
+/// How often a leader asks whether another client slows the journal down.
+const INSPECT_EVERY: Duration = Duration::from_secs(10);
 
 /// Starts the thread. It ends after a `None` in the channel, or when the member is dropped.
 pub(crate) fn start(
@@ -49,7 +53,7 @@ fn serve(
     calls: &Receiver<Option<JournalCall>>,
     rest_after: Duration,
 ) -> Option<Infallible> {
-    let mut journal = open();
+    let (mut journal, mut inspected) = (open(), Instant::now());
     loop {
         let call = match calls.recv_timeout(rest_after) {
             Err(RecvTimeoutError::Timeout) => {
@@ -62,17 +66,30 @@ fn serve(
         let (ticket, request) = call.flatten()?;
         let began = Instant::now();
         let answer = request.execute(&mut *journal);
+        let (took, is_done) = (began.elapsed(), matches!(answer, Answer::Written(Ok(_))));
         let effects = effects.upgrade()?;
         let jobs = effects.journal.as_ref()?;
-        let _reporting = jobs.reporting.lock();
+        let reporting = jobs.reporting.lock();
         if effects.shutdown.has_stopped() {
             return None;
         }
-        note(&effects, jobs, &request, &answer, began.elapsed());
+        note(&effects, jobs, &request, &answer, took);
         let answered = JournalEvent::Answered { ticket, answer };
         if let Err(reason) = pipeline::report_journal(&*effects, answered) {
             effects.shutdown.stop(reason);
             return None;
+        }
+        drop(reporting);
+        // A further slow call would cost the leader its term.
+        let has_time = took < effects.config.consensus.election_timeout / 4;
+        if is_done && has_time && inspected.elapsed() >= INSPECT_EVERY {
+            let (health, metrics) = (Arc::clone(&jobs.health), Arc::clone(&effects.metrics));
+            drop(effects);
+            inspected = Instant::now();
+            match journal.held_transactions() {
+                Ok(held) => metrics.journal.held.store(held, Ordering::Relaxed),
+                Err(fault) => health.failed(&fault, JournalAccess::Head),
+            }
         }
     }
 }

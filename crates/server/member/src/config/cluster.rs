@@ -47,6 +47,8 @@ pub struct ClusterConfig {
     pub discovery_token: String,
     /// `--discovery-endpoints`, and the other flags for the client of the discovery service.
     pub discovery_client: client::Options,
+    /// `--hide-tenant-metrics`
+    pub hide_tenant_metrics: bool,
     /// The flags for a journal; `None` if none names one.
     pub journal: Option<JournalConfig>,
     /// `--learner-serves`: whether this member answers all calls of clients while it is a learner.
@@ -91,6 +93,7 @@ impl ClusterConfig {
             discovery_srv: (!name.is_empty()).then_some(Domain { name, suffix }),
             discovery_token,
             discovery_client: discovery_client(settings)?,
+            hide_tenant_metrics: settings.bool("hide-tenant-metrics"),
             journal: journal(settings),
             learner_serves: settings.bool("learner-serves"),
             memory_limit: memory_limit(settings.text("memory-limit"))

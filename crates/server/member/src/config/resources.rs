@@ -21,8 +21,7 @@ pub(super) fn memory_limit(text: &str) -> Result<Option<u64>, String> {
 /// Half of the machine's memory, because the system needs the rest to cache the engine's files, or
 /// three quarters of a cgroup's limit. There is no limit if the system does not report its memory.
 pub(super) fn default_memory_limit() -> u64 {
-    let share = share(|path| fs::read_to_string(path).ok());
-    share.map_or(u64::MAX, |bytes| bytes.max(LIMIT_BYTES_MIN))
+    share(|path| fs::read_to_string(path).ok()).unwrap_or(u64::MAX)
 }
 
 /// The lowest of the shares of the machine, of this process's cgroup, and of those above it.
@@ -34,18 +33,20 @@ fn share(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let mut limits: Vec<u64> = machine.map(|bytes| bytes / 2).into_iter().collect();
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let Some((_, line)) = line.split_once(':') else { continue };
-        let (root, file, group) = match line.split_once(':') {
-            Some(("", group)) => ("/sys/fs/cgroup", "memory.max", group),
+        let (root, files, group): (_, &[&str], _) = match line.split_once(':') {
+            // Above `memory.high`, the kernel slows the process down until it nearly stops.
+            Some(("", group)) => ("/sys/fs/cgroup", &["memory.high", "memory.max"], group),
             Some((controllers, group)) if controllers.split(',').any(|one| one == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group)
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group)
             }
             _ => continue,
         };
         // In a container, the root is the container's own cgroup, and the others may be missing.
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let text = read(&Path::new(root).join(group).join(file));
-            let limit = text.and_then(|text| text.trim().parse::<u64>().ok());
-            limits.extend(limit.map(|bytes| bytes / 4 * 3));
+            let texts =
+                files.iter().filter_map(|file| read(&Path::new(root).join(group).join(file)));
+            let found = texts.filter_map(|text| text.trim().parse::<u64>().ok());
+            limits.extend(found.map(|bytes| bytes / 4 * 3));
         }
     }
     limits.into_iter().min()
@@ -72,6 +73,7 @@ mod tests {
                 ("/proc/self/cgroup", groups),
                 ("/sys/fs/cgroup/a/b/memory.max", "max\n"),
                 ("/sys/fs/cgroup/a/memory.max", "2000\n"),
+                ("/sys/fs/cgroup/high/memory.high", "1000\n"),
                 ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
             ];
             share(|path| {
@@ -82,6 +84,7 @@ mod tests {
         assert_eq!(with("0::/\n"), Some(4 << 10));
         assert_eq!(with("0::/a/b\n"), Some(1_500));
         assert_eq!(with("5:cpu:/a\n4:memory:/docker/c\n"), Some(2_250));
+        assert_eq!(with("0::/high\n"), Some(750));
         assert_eq!(share(|_| None), None);
     }
 }

@@ -103,7 +103,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 129] = [
+pub(crate) static FLAGS: [Flag; 130] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -504,6 +504,13 @@ pub(crate) static FLAGS: [Flag; 129] = [
         "100",
         Group::Member,
         "raft heartbeat period, milliseconds",
+    ),
+    ours(
+        "hide-tenant-metrics",
+        SettingType::Bool,
+        "false",
+        Group::Monitoring,
+        "leave the metrics that name users and prefixes out of /metrics, which needs no login",
     ),
     ours(
         "host-whitelist",

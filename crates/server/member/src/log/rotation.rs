@@ -74,7 +74,14 @@ impl Rotated {
     /// Renames the file, and begins a new one with the same owner and permissions.
     fn rotate(&mut self) -> io::Result<()> {
         let full = self.file.metadata()?;
-        fs::rename(&self.path, unused_name(&self.path, self.is_local_time, Timestamp::now()))?;
+        match fs::rename(&self.path, unused_name(&self.path, self.is_local_time, Timestamp::now()))
+        {
+            // The file was removed, perhaps with its directory.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                DirBuilder::new().recursive(true).mode(0o755).create(directory(&self.path))?;
+            }
+            renamed => renamed?,
+        }
         let mut options = OpenOptions::new();
         options.create(true).append(true).mode(full.mode());
         self.file = options.open(&self.path)?;

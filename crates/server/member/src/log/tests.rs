@@ -1,12 +1,11 @@
 use std::fs;
 use std::time::Duration;
 
-use jiff::Timestamp;
 use serde_json::Value;
 use tracing::subscriber::with_default;
 use tracing::{debug, info, warn};
 
-use super::{CRATES, Log, caller, is_ours, last_word, timestamp};
+use super::{CRATES, Log, caller, is_ours, last_word};
 use crate::config::{LogConfig, LogFormat, LogLevel, LogOutput};
 
 /// The lines that `what` logs in this format.
@@ -75,23 +74,6 @@ fn the_end_is_always_written() {
     assert_eq!((&line["level"], &line["why"]), (&"warn".into(), &"a reason".into()));
     let caller = line["caller"].as_str().expect("it is text");
     assert!(caller.starts_with("member/tests.rs:"), "the line names its caller: {caller}");
-}
-
-#[test]
-fn times_are_dates() {
-    for (seconds, text) in [
-        (0, "1970-01-01T00:00:00.000000Z"),
-        (951_782_399, "2000-02-28T23:59:59.000000Z"),
-        (951_782_400, "2000-02-29T00:00:00.000000Z"),
-        (1_709_251_199, "2024-02-29T23:59:59.000000Z"),
-        (1_735_689_599, "2024-12-31T23:59:59.000000Z"),
-        (4_102_444_800, "2100-01-01T00:00:00.000000Z"),
-        (4_107_542_400, "2100-03-01T00:00:00.000000Z"),
-    ] {
-        assert_eq!(timestamp(Timestamp::UNIX_EPOCH + Duration::from_secs(seconds)), text);
-    }
-    let time = Timestamp::UNIX_EPOCH + Duration::from_nanos(1_234_567_899);
-    assert_eq!(timestamp(time), "1970-01-01T00:00:01.234567Z");
 }
 
 #[test]

@@ -259,6 +259,8 @@ export interface Member {
    * requires a client certificate, and a member's console has none.
    */
   is_unknown: boolean;
+  /** Whether it is unknown, but the console's own member has a connection to it. */
+  is_connected: boolean;
   /** `null` if the member's metrics cannot be read. */
   counters: Counters | null;
 }

@@ -20,6 +20,7 @@ export function memberState(member: Member, survey: Survey): { text: string; ton
     tone,
   });
   if (member.name === "") return problem("unstarted", "warning");
+  if (member.is_connected) return { text: `${role}, connected`, tone: "good" };
   if (member.is_unknown) return problem("not asked", "neutral");
   if (!member.status) return problem("down", "danger");
   if (member.status.errors.length > 0) return problem("unhealthy", "danger");
@@ -32,7 +33,7 @@ export function memberState(member: Member, survey: Survey): { text: string; ton
 
 export interface Quorum {
   voters: number;
-  /** The voters that have answered. */
+  /** The voters that have answered, or are connected to the console's member. */
   up: number;
   /** The voters that the console cannot ask. */
   unknown: number;
@@ -43,8 +44,8 @@ export function quorumOf(members: Member[]): Quorum {
   const voters = members.filter((member) => !member.is_learner);
   return {
     voters: voters.length,
-    up: voters.filter((member) => member.status).length,
-    unknown: voters.filter((member) => member.is_unknown).length,
+    up: voters.filter((member) => member.status || member.is_connected).length,
+    unknown: voters.filter((member) => member.is_unknown && !member.is_connected).length,
     needed: Math.floor(voters.length / 2) + 1,
   };
 }

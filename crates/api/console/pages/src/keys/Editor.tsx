@@ -1,10 +1,10 @@
 // Creates or changes one key by compare-and-swap.
 
 import { useContext, useMemo, useState } from "preact/hooks";
-import { display, fromDisplay, fromText, toText } from "../bytes";
+import { display, equal, fromDisplay, toText } from "../bytes";
 import { useInfo } from "../session";
 import { Button, Checkbox, Confirm, Dialog, Field, Notice, SelectField, TextField } from "../ui";
-import { fromHex, isText, toHex } from "./formats";
+import { bytesOf, type Draft, draftOf, toHex } from "./formats";
 import { parseJson } from "./json";
 import { isSecret } from "./kubernetes";
 import { read, swap, swapScript, type Version } from "./kv";
@@ -89,6 +89,7 @@ function Form({ name, base, onWritten, onClose }: EditorProps) {
       args={["txn"]}
       input={swapScript(change)}
       action={save}
+      hasDraft={!value || !equal(value, base?.value ?? new Uint8Array()) || !equal(key, name)}
       onClose={onClose}
     >
       {base ? (
@@ -130,9 +131,9 @@ function ValueField(props: {
   const wasJson = useMemo(() => base && parseJson(toText(base.value) ?? ""), [base]);
   const breaksJson = wasJson && value && !parseJson(toText(value) ?? "");
   const encodings: [Draft["encoding"], string][] = [["hex", "Hex"]];
-  if (draft.encoding === "text" || (value && draftOf(value).encoding === "text")) {
-    encodings.unshift(["text", "Text"]);
-  }
+  const asText = draft.encoding === "hex" ? value && draftOf(value).encoding : draft.encoding;
+  if (asText === "text") encodings.unshift([asText, "Text"]);
+  if (asText === "crlf") encodings.unshift([asText, "Text with CRLF"]);
   const convert = (encoding: Draft["encoding"]) => {
     if (value) onChange(encoding === "hex" ? { encoding, text: toHex(value) } : draftOf(value));
   };
@@ -164,20 +165,4 @@ function ValueField(props: {
       )}
     </>
   );
-}
-
-interface Draft {
-  encoding: "text" | "hex";
-  text: string;
-}
-
-function draftOf(value: Uint8Array): Draft {
-  const text = isText(value) ? toText(value) : undefined;
-  // A text area would turn each carriage return into a line feed.
-  if (text === undefined || text.includes("\r")) return { encoding: "hex", text: toHex(value) };
-  return { encoding: "text", text };
-}
-
-function bytesOf({ encoding, text }: Draft): Uint8Array | undefined {
-  return encoding === "hex" ? fromHex(text) : fromText(text);
 }

@@ -20,6 +20,7 @@ import {
   Tabs,
 } from "../ui";
 import { WatchControl, WatchProblem } from "./Changes";
+import { useLastVersion } from "./deleted";
 import { DeleteKey } from "./deletion";
 import { Editor } from "./Editor";
 import { FORMAT_NAMES, formatsOf } from "./formats";
@@ -118,7 +119,9 @@ function Details({ name, current }: { name: string; current: Version | null }) {
     if (!version) return <Empty>The key does not exist{rev && ` at revision ${rev}`}.</Empty>;
     return format && <Value shown={version} format={format} />;
   };
-  const newest = useNewest(current ?? old.data);
+  const isSearched = useInfo().mode !== "snapshot" && tab === "history" && !current;
+  const deleted = useLastVersion(isSearched ? name : undefined);
+  const newest = useNewest(current ?? deleted.last ?? old.data);
   const tabs = [
     { text: "Value", href: place.select({ key: name, rev }), current: tab === "value" },
     {
@@ -145,6 +148,7 @@ function Details({ name, current }: { name: string; current: Version | null }) {
         <Tabs label="Value or history" tabs={tabs} />
         {tab === "value" && formatTabs && <Tabs label="Format" tabs={formatTabs} />}
       </div>
+      {deleted.error && <Notice tone="warning">No history: {deleted.error.message}</Notice>}
       {tab === "history" && newest && <History name={name} newest={newest} selected={shown} />}
       {(tab === "value" || !shown) &&
         (rev ? <Loaded load={old}>{content}</Loaded> : content(current))}

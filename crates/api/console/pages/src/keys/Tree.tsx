@@ -4,6 +4,7 @@ import { useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hook
 import { display } from "../bytes";
 import { useExtent } from "../hooks";
 import { Empty, formatCount, formatSize, Notice } from "../ui";
+import { Matches } from "./Matches";
 import { itemId, type Outline, type Row } from "./outline";
 import { usePlace } from "./place";
 
@@ -63,7 +64,8 @@ export function Tree({ outline }: { outline: Outline }) {
   return (
     <>
       {outline.sizeError && <Notice tone="warning">No sizes: {outline.sizeError.message}</Notice>}
-      {rows.length === 0 && <Empty>{place.search ? "No key has this prefix." : "No keys."}</Empty>}
+      {rows.length === 0 &&
+        (place.search ? <Matches text={place.search} /> : <Empty>No keys.</Empty>)}
       <div
         ref={element}
         class="tree"

@@ -65,6 +65,26 @@ export function fromHex(text: string): Uint8Array | undefined {
   return Uint8Array.from(packed.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
 }
 
+/** A value in an editor. A text area has no carriage returns, so `crlf` adds them. */
+export interface Draft {
+  encoding: "text" | "crlf" | "hex";
+  text: string;
+}
+
+export function draftOf(value: Uint8Array): Draft {
+  const text = isText(value) ? toText(value) : undefined;
+  if (text !== undefined && !text.includes("\r")) return { encoding: "text", text };
+  if (text === undefined || /\r(?!\n)|(?<!\r)\n/.test(text)) {
+    return { encoding: "hex", text: toHex(value) };
+  }
+  return { encoding: "crlf", text: text.replaceAll("\r\n", "\n") };
+}
+
+export function bytesOf({ encoding, text }: Draft): Uint8Array | undefined {
+  if (encoding === "hex") return fromHex(text);
+  return fromText(encoding === "crlf" ? text.replaceAll("\n", "\r\n") : text);
+}
+
 /** More than a column of a table can show. */
 const PREVIEW_LENGTH = 120;
 

@@ -62,7 +62,7 @@ const BATCH_BYTES_MAX = 16 << 20;
 /** The time until a failed watch is resumed. It is about one election. */
 const RETRY_MS = 2000;
 
-interface WatchResponse {
+export interface WatchResponse {
   header: { revision: Int64 };
   watch_id?: Int64;
   created?: boolean;

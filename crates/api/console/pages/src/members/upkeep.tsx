@@ -129,8 +129,15 @@ interface UpkeepDialogProps {
   onClose: () => void;
 }
 
+/** The proposed compaction keeps this many revisions for watchers, or half of all. */
+const KEPT_REVISIONS_MAX = 10_000n;
+
 function Compact(props: UpkeepDialogProps) {
-  const [revision, setRevision] = useState(props.revision ?? "");
+  const [revision, setRevision] = useState(() => {
+    const newest = BigInt(props.revision ?? 0);
+    const kept = newest / 2n < KEPT_REVISIONS_MAX ? newest / 2n : KEPT_REVISIONS_MAX;
+    return newest > 0n ? String(newest - kept) : "";
+  });
   const compact = async () => {
     await etcd("kv/compaction", { revision });
     props.onDone(`The history before revision ${formatCount(revision)} is compacted.`);

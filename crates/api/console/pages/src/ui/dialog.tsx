@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import { useId, useLayoutEffect, useRef } from "preact/hooks";
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useAction } from "../hooks";
 import { type Arguments, Command } from "./command";
 import { Button, Notice } from "./controls";
@@ -29,8 +29,16 @@ export function Dialog(props: DialogProps) {
     event.preventDefault();
     props.onClose();
   };
+  // A browser closes the dialog at a second Escape, unless the key is intercepted.
+  const onKeyDown = (event: KeyboardEvent) => event.key === "Escape" && cancel(event);
   return (
-    <dialog ref={dialog} class={props.wide ? "wide" : ""} aria-labelledby={id} onCancel={cancel}>
+    <dialog
+      ref={dialog}
+      class={props.wide ? "wide" : ""}
+      aria-labelledby={id}
+      onCancel={cancel}
+      onKeyDown={onKeyDown}
+    >
       <h2 id={id}>{props.title}</h2>
       {props.children}
     </dialog>
@@ -44,6 +52,8 @@ interface ConfirmProps extends DialogProps {
   danger?: boolean;
   /** Whether the inputs are incomplete. */
   disabled?: boolean;
+  /** Whether the user has typed something. Escape then asks before it is lost. */
+  hasDraft?: boolean;
   /** The equal `etcdctl` command, and its standard input. */
   args: Arguments;
   input?: string;
@@ -54,6 +64,7 @@ interface ConfirmProps extends DialogProps {
 /** Asks before a change, and shows the equal command. The children explain it or are its inputs. */
 export function Confirm(props: ConfirmProps) {
   const { busy, error, run } = useAction();
+  const [asks, setAsks] = useState(false);
   const isOpen = useRef(true);
   useLayoutEffect(
     () => () => {
@@ -80,7 +91,11 @@ export function Confirm(props: ConfirmProps) {
     if (event.detail > 1) event.preventDefault();
   };
   return (
-    <Dialog title={props.title} wide={props.wide} onClose={props.onClose}>
+    <Dialog
+      title={props.title}
+      wide={props.wide}
+      onClose={props.hasDraft ? () => setAsks(true) : props.onClose}
+    >
       <form class="stack" onSubmit={submit} onKeyDown={ignoreStrayEnter}>
         {props.children}
         <Command args={props.args} input={props.input} />
@@ -88,6 +103,14 @@ export function Confirm(props: ConfirmProps) {
         {error?.unavailable && (
           <Notice tone="warning">
             A change may have been applied. Check before you repeat it.
+          </Notice>
+        )}
+        {asks && props.hasDraft && (
+          <Notice tone="warning">
+            Discard your changes?{" "}
+            <Button small onClick={props.onClose}>
+              Discard
+            </Button>
           </Notice>
         )}
         <footer>

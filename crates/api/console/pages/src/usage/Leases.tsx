@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { compare, fromBase64 } from "../bytes";
 import { useLoad } from "../hooks";
 import { KeyLink } from "../keys/place";
+import { covers, ofPrefix } from "../keys/ranges";
 import { href, useRoute } from "../router";
 import { useInfo } from "../session";
 import {
@@ -113,7 +114,7 @@ export function Leases() {
           )}
         </Loaded>
         <div class="padded">
-          <Command args={["lease", "list"]} />
+          {covers(readable, ofPrefix(new Uint8Array())) && <Command args={["lease", "list"]} />}
         </div>
       </Panel>
       {selected && <Selected key={selected} hex={selected} />}
@@ -176,7 +177,7 @@ function Selected({ hex }: { hex: string }) {
         {keys && keys.length > limit && (
           <Button onClick={() => setLimit(2 * limit)}>Show more</Button>
         )}
-        <Command args={["lease", "timetolive", "--keys", isNegative && "--", hex]} />
+        <Command args={["lease", "timetolive", !!keys && "--keys", isNegative && "--", hex]} />
       </div>
     </Panel>
   );

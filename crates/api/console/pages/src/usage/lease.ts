@@ -57,7 +57,8 @@ export async function listLeases(readable: KeyRange[], signal: AbortSignal): Pro
   });
   for (const interval of clip(everything, readable)) {
     if (limit === 0) return found(true);
-    const request = { ...rangeFields(interval), keys_only: true, limit };
+    // Only this target keeps the leases of keys without values. Without an order, it reads no more.
+    const request = { ...rangeFields(interval), keys_only: true, sort_target: "VALUE", limit };
     const { kvs = [], more } = await etcd<RangeResponse>("kv/range", request, signal);
     for (const { lease } of kvs) if (lease) ids.add(lease);
     limit -= kvs.length;

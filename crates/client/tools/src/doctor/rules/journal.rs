@@ -11,6 +11,12 @@ use crate::doctor::survey::{Member, Survey};
 /// The evidence of a fault whose words are unknown.
 const SHOWN_IN_METRICS: &str = "its metric etcdd_journal_healthy is 0";
 
+/// After this many transactions, each write reads about 70 pages of old rows instead of 3.
+const HELD_TRANSACTIONS_MAX: f64 = 5_000.0;
+
+/// Half of the default election timeout, in seconds. An idle leader writes that often.
+const SLOW_APPEND_S: f64 = 0.5;
+
 pub(super) fn check(evidence: &Evidence, report: &mut Report) {
     let now = &evidence.now;
     let faults = faults(now);
@@ -29,6 +35,31 @@ pub(super) fn check(evidence: &Evidence, report: &mut Report) {
         }
     }
     report.findings.extend(faults);
+    report.findings.extend(slowness(evidence));
+}
+
+fn slowness(evidence: &Evidence) -> Option<Finding> {
+    let (leader, metrics) = evidence.now.measured().find(|(member, _)| member.is_leader)?;
+    let finding =
+        |summary| Finding::new(Check::JournalSlow, Severity::Warning, summary).of([leader]);
+    let held = metrics.value("etcdd_journal_held_transactions").unwrap_or_default();
+    if held >= HELD_TRANSACTIONS_MAX {
+        let line = format!("its snapshot is {held} transactions old, and each write gets slower");
+        let advice = "let it end, and run pg_dump on a standby";
+        let command = "psql JOURNAL_URL -c 'SELECT pid, usename, application_name, \
+                       age(backend_xmin) FROM pg_stat_activity'";
+        let finding = finding("a long transaction is open in the journal's database");
+        return Some(finding.because([line]).mend(advice, command));
+    }
+    let earlier = evidence.before.member(leader.id)?.metrics.as_ref()?.appends()?;
+    let appends = metrics.appends()?;
+    let count = appends.count.checked_sub(earlier.count).filter(|count| *count > 0)?;
+    let mean_s = (appends.sum - earlier.sum) / count as f64;
+    (mean_s > SLOW_APPEND_S).then(|| {
+        let line = format!("{} took {mean_s:.1}s on average", counted(count, "write"));
+        let advice = "check the database's disk, its standbys and the network to it";
+        finding("the journal's database is slow").because([line]).mend(advice, "psql JOURNAL_URL")
+    })
 }
 
 /// The faults that the pages of these endpoints show, if the members cannot be listed.

@@ -1,7 +1,7 @@
 //! The quorum, and the state of each member.
 
 use super::journal;
-use super::words::{span, status_at};
+use super::words::{restart, span, status_at};
 use crate::doctor::evidence::Evidence;
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
@@ -29,7 +29,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
             MemberState::Unknown => report.skip(format!("the state of {label}"), why),
             MemberState::Unstarted => report.findings.push(unstarted(evidence, member)),
             MemberState::Up => {
-                let found = isolated(evidence, member);
+                let found = out_of_service(member).or_else(|| isolated(evidence, member));
                 report.findings.extend(found.or_else(|| behind(evidence, member, thresholds)));
             }
         }
@@ -37,7 +37,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
             let topics = "syncs, round trips, elections, clock, disk, history and settings";
             report.skip(format!("{topics} of {label}"), why);
         }
-        if !member.serves() {
+        if member.is_learner && !member.is_replica {
             learner(evidence, member, thresholds, report);
         }
     }
@@ -100,7 +100,7 @@ fn even_voters(now: &Survey) -> Option<Finding> {
     let finding =
         Finding::new(Check::EvenVoters, Severity::Warning, "the number of voters is even");
     let finding = finding.because([evidence]);
-    Some(match now.members.iter().find(|member| !member.serves() && member.status.is_some()) {
+    Some(match now.members.iter().find(|member| is_promotable(member)) {
         Some(learner) => finding.mend("promote a learner, or remove a voter", promote(learner)),
         None => finding.mend("add and promote a member, or remove a voter", ADD),
     })
@@ -117,25 +117,24 @@ fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
         let why = format!("its peers reach it, but this machine does not: {why}");
         return report.skip(format!("the state of {}", member.label()), why);
     }
+    let mut advice = "restart it, or add its address to --endpoints".to_owned();
     // A removal needs a quorum, and a member that its peers reach may be part of that quorum.
-    let command = match (now.quorum.exists, connected) {
-        (true, None) => remove(member),
-        (true, Some(_)) => HEALTH.to_owned(),
-        (false, _) => status_at(&member.client_urls),
-    };
+    if now.quorum.exists && connected.is_none() {
+        advice +=
+            &format!("; only if it is lost for good, run `{}` and add another", remove(member));
+    }
     let connected = connected.map(|(peer, _)| {
         format!(
             "{} still has a connection to it: it may hang, or be out of reach from here",
             peer.label()
         )
     });
-    let advice = "restart it, or add its address to --endpoints; replace it if it is lost for good";
     let summary = format!("{} does not answer", member.label());
     let finding = Finding::new(Check::MemberDown, severity, summary)
         .of([member])
         .because([format!("{}: {why}", member.client_urls.join(","))])
         .because(connected)
-        .mend(advice, command);
+        .mend(advice, status_at(&member.client_urls));
     report.findings.push(finding);
 }
 
@@ -145,10 +144,18 @@ fn unstarted(evidence: &Evidence, member: &Member) -> Finding {
     let severity = if may_wait { Severity::Info } else { Severity::Warning };
     let summary = format!("{} was added, but has never started", member.label());
     let vote = if member.is_learner { "it is a learner" } else { "it counts as a voter" };
+    let advice = format!("start it; only if it is not wanted, run `{}`", remove(member));
     Finding::new(Check::MemberUnstarted, severity, summary)
         .of([member])
         .because([format!("its peer URLs are {}, and {vote}", member.peer_urls.join(","))])
-        .mend("start it with --initial-cluster-state=existing, or remove it", remove(member))
+        .mend(advice, restart(&evidence.now, "--initial-cluster-state=existing"))
+}
+
+fn out_of_service(member: &Member) -> Option<Finding> {
+    let summary = format!("{} is out of service", member.label());
+    let finding = Finding::new(Check::MemberOutOfService, Severity::Critical, summary).of([member]);
+    let advice = "keep it running, because it votes; replace it as its status says";
+    Some(finding.because([member.out_of_service()?.clone()]).mend(advice, "etcdctl migrate status"))
 }
 
 /// Both surveys must agree, because a member has no leader during each election.
@@ -159,18 +166,19 @@ fn isolated(evidence: &Evidence, member: &Member) -> Option<Finding> {
     };
     (is_isolated(&evidence.before) && is_isolated(&evidence.now)).then(|| {
         let summary = format!("{} is cut off from the leader", member.label());
-        let advice = format!(
-            "check the network and the certificates between the members, and correct its peer \
-             URLs if they are not {}",
-            member.peer_urls.join(",")
-        );
         let has_journal = evidence.now.has_journal;
-        let is_needed = !member.is_learner && !has_journal;
-        let severity = if is_needed { Severity::Critical } else { Severity::Warning };
-        let command = match has_journal {
+        let correction = match has_journal {
             true => "etcdd ... --initial-advertise-peer-urls=URL".to_owned(),
             false => format!("etcdctl member update {} --peer-urls=URL", member.id),
         };
+        let advice = format!(
+            "check the network and the certificates between the members; only if its peer URLs \
+             are not {}, run `{correction}`",
+            member.peer_urls.join(",")
+        );
+        let is_needed = !member.is_learner && !has_journal;
+        let severity = if is_needed { Severity::Critical } else { Severity::Warning };
+        let command = status_at(&member.client_urls);
         Finding::new(Check::MemberIsolated, severity, summary)
             .of([member])
             .because(["it has no leader in both samples, and other members have one".to_owned()])
@@ -214,11 +222,20 @@ fn learner(evidence: &Evidence, member: &Member, thresholds: &Thresholds, report
         let lag = member.lag.map_or("it does not answer".to_owned(), |lag| {
             format!("its applied index is {lag} behind the committed one")
         });
-        let command = if member.status.is_some() { promote(member) } else { remove(member) };
+        let command = if is_promotable(member) { promote(member) } else { HEALTH.to_owned() };
         let finding = Finding::new(Check::LearnerForLong, Severity::Warning, summary).of([member]);
-        let advice = "promote it or remove it, because a learner does not count for the quorum";
+        let advice = format!(
+            "promote it when it runs, because a learner does not count for the quorum; if it is \
+             not wanted, run `{}`",
+            remove(member)
+        );
         report.findings.push(finding.because([lag]).mend(advice, command));
     }
+}
+
+fn is_promotable(member: &Member) -> bool {
+    let is_candidate = member.is_learner && !member.is_replica;
+    is_candidate && member.status.is_some() && member.out_of_service().is_none()
 }
 
 fn promote(member: &Member) -> String {

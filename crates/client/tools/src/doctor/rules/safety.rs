@@ -38,6 +38,18 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
         }
         Err(why) => report.skip("an unfinished migration", why),
     }
+    match &evidence.waiting {
+        Ok(waiting) if waiting.is_empty() => {}
+        Ok(waiting) => {
+            let summary = "the upgrade is not finished";
+            let advice = "when no member is to go back to its former release, run `etcdctl upgrade \
+                          finish`";
+            let finding = Finding::new(Check::UpgradeUnfinished, Severity::Info, summary);
+            let finding = finding.because(waiting.iter().map(|one| format!("waiting: {one}")));
+            report.findings.push(finding.mend(advice, "etcdctl upgrade status"));
+        }
+        Err(why) => report.skip("an unfinished upgrade", why),
+    }
 }
 
 fn expiry(now: &Survey, certificates: &Certificates, thresholds: &Thresholds, report: &mut Report) {
@@ -99,18 +111,25 @@ fn peers_without_tls(now: &Survey) -> Option<Finding> {
     }
     let flags = "--peer-cert-file=FILE --peer-key-file=FILE --peer-trusted-ca-file=FILE \
                  --peer-client-cert-auth";
-    let (id, restart) = (members.first()?.id, restart(now, flags));
-    let advice = format!("restart all members as `{restart}`; then move one at a time to https");
+    let (member, first) = (*members.first()?, restart(now, flags));
+    let url = member.peer_urls.iter().find_map(|url| url.strip_prefix("http://"))?;
+    let url = shell_word(&escape(format!("https://{url}").as_bytes()));
+    let listen = "--listen-peer-urls=https://ADDRESS:PORT";
+    let moved = restart(now, &format!("{flags} {listen} --initial-advertise-peer-urls={url}"));
+    // A journal's member registers its URLs at each start.
+    let update = match now.has_journal {
+        true => String::new(),
+        false => format!("run `etcdctl member update {} --peer-urls={url}`, and ", member.id),
+    };
+    let advice = format!(
+        "first restart each member with the command below, one at a time; then {update}restart \
+         that member as `{moved}`; run doctor again for the next member"
+    );
     let summary = "members connect to each other without TLS";
     let is_local = members.iter().flat_map(|member| &member.peer_urls).all(|url| is_loopback(url));
     let severity = if is_local { Severity::Info } else { Severity::Warning };
     let finding = Finding::new(Check::PeersWithoutTls, severity, summary).of(members);
-    // A journal's member registers its URLs at each start.
-    let command = match now.has_journal {
-        true => format!("{restart} --initial-advertise-peer-urls=https://HOST:PORT"),
-        false => format!("etcdctl member update {id} --peer-urls=https://HOST:PORT"),
-    };
-    Some(finding.because(lines).mend(advice, command))
+    Some(finding.because(lines).mend(advice, first))
 }
 
 fn is_loopback(url: &str) -> bool {
@@ -124,6 +143,15 @@ fn backup(now: &Survey, backups: &Backups, thresholds: &Thresholds, report: &mut
     let finding = match &backups.newest {
         Err(why) => Finding::new(Check::BackupMissing, Severity::Critical, "there is no backup")
             .because([format!("{target}: {why}")]),
+        Ok(_) if backups.cluster_id.as_ref().is_some_and(|id| *id != now.cluster_id) => {
+            let line = format!("the newest one in {target} is not of cluster {}", now.cluster_id);
+            let summary = "there is no backup of this cluster";
+            let finding = Finding::new(Check::BackupMissing, Severity::Critical, summary);
+            let advice = "give it a target of its own; if it was restored from this one, save \
+                          there with --new-cluster";
+            let finding = finding.because([line]).mend(advice, "etcdctl backup save TARGET");
+            return report.findings.push(finding);
+        }
         Ok(time) => {
             let age_s = (now.time_ms - unix_ms(*time)).max(0) as f64 / 1e3;
             let age = format!("the newest backup in {target} is {} old", span(age_s));

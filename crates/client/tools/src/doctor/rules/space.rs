@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use go::format_size;
 
-use super::words::{counted, label, restart, shell_word, span};
+use super::words::{counted, endpoints, label, restart, shell_word, span};
 use crate::doctor::evidence::{Evidence, PrefixSize};
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
@@ -19,6 +19,8 @@ const FORECAST_MIN_S: f64 = 600.0;
 
 /// The recent revisions that an advised compaction leaves for watchers and paginated reads.
 const SPARED_REVISIONS_MAX: u64 = 10_000;
+
+const DISARM: &str = "etcdctl alarm disarm";
 
 /// The space that is left on a member, and how fast it is used.
 struct Reserve<'a> {
@@ -36,10 +38,12 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     report.findings.extend(alarms.into_iter().filter_map(|one| alarm(now, one)));
     let quotas = now.up().filter_map(|(member, _)| quota(evidence, member, thresholds));
     let finding = Finding::new(Check::QuotaFilling, Severity::Warning, "the quota is running out");
-    let advice = "discard old history for good, delete keys, or raise --quota-backend-bytes; a \
-                  member of etcd pauses while it is defragmented";
-    let command = compact(now, sparing_revision(now));
-    filling(evidence, quotas.collect(), finding.mend(advice, &command), thresholds, report);
+    let compaction = compact(now, sparing_revision(now));
+    let advice = format!(
+        "raise the quota, one member at a time; or delete keys; or discard old history for good \
+         with `{compaction}`, which pauses each member of etcd"
+    );
+    filling(evidence, quotas.collect(), finding.mend(advice, raise_quota(now)), thresholds, report);
     let (mut disks, mut unknown) = (Vec::new(), Vec::new());
     for (member, _) in now.measured() {
         match disk(evidence, member, thresholds) {
@@ -52,9 +56,12 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
         report.skip(check, "it is not among the metrics");
     }
     let finding = Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out");
-    let advice = "enlarge the disk, remove other files from it, or discard old history for good";
-    filling(evidence, disks, finding.mend(advice, command), thresholds, report);
-    report.findings.extend(history(evidence, thresholds));
+    let advice = format!(
+        "enlarge the disk, or remove other files from it; or discard old history for good with \
+         `{compaction}`"
+    );
+    filling(evidence, disks, finding.mend(advice, "df -h DATA_DIRECTORY"), thresholds, report);
+    history(evidence, thresholds, report);
     match &evidence.prefixes {
         Ok(sizes) => prefixes(sizes, thresholds, report),
         Err(why) => report.skip("the largest prefixes", why),
@@ -67,13 +74,17 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
 
 fn alarm(now: &Survey, alarm: &Alarm) -> Option<Finding> {
     let (id, member) = (alarm.member, now.member(alarm.member));
+    let no_space = format!(
+        "raise the quota, one member at a time, or enlarge a full disk, and run `{DISARM}`; or \
+         discard all history for good with `{} && {DISARM}`",
+        compact(now, newest_revision(now))
+    );
     let (check, effect, advice, command) = match alarm.kind.as_str() {
         "NOSPACE" => (
             Check::AlarmNospace,
             "the cluster accepts only reads and deletions",
-            "discard all history for good, delete keys, or raise --quota-backend-bytes; then \
-             clear the alarm",
-            format!("{} && etcdctl alarm disarm", compact(now, newest_revision(now))),
+            no_space.as_str(),
+            raise_quota(now),
         ),
         "CORRUPT" if now.has_journal => (
             Check::AlarmCorrupt,
@@ -180,32 +191,37 @@ fn growth(evidence: &Evidence, member: &Member) -> f64 {
 
 /// A client such as Kubernetes may compact instead of the members. It then soon has compacted more
 /// than half of all revisions.
-fn history(evidence: &Evidence, thresholds: &Thresholds) -> Option<Finding> {
+fn history(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
     let now = &evidence.now;
-    let compacts = |member: &Member| {
-        let retention = evidence.setting(member, "auto-compaction-retention");
-        retention
-            .is_some_and(|retention| retention.contains(|digit: char| ('1'..='9').contains(&digit)))
-    };
-    if now.members.iter().any(compacts) {
-        return None;
+    let retention = |member: &Member| evidence.setting(member, "auto-compaction-retention");
+    let is_positive = |text: String| text.contains(|digit: char| ('1'..='9').contains(&digit));
+    let Some(compacted) = compacted_revision(now) else { return };
+    let (newest, kept) = (newest_revision(now), newest_revision(now).saturating_sub(compacted));
+    let is_long = kept >= thresholds.history_revisions && kept > compacted;
+    if !is_long || now.members.iter().filter_map(retention).any(is_positive) {
+        return;
     }
-    let (compacted, newest) = (compacted_revision(now)?, newest_revision(now));
-    let kept = newest.saturating_sub(compacted);
-    (kept >= thresholds.history_revisions && kept > compacted).then(|| {
-        let last = match compacted {
-            0 => "the history was never compacted".to_owned(),
-            revision => format!("the last compaction was at revision {revision}"),
-        };
-        let summary = format!("{kept} revisions are kept, and no member compacts them");
-        let restart =
-            restart(now, "--auto-compaction-mode=periodic --auto-compaction-retention=1h");
-        let advice =
-            format!("discard old history for good, and restart the members as `{restart}`");
-        Finding::new(Check::HistoryUncompacted, Severity::Warning, summary)
-            .because([format!("the newest revision is {newest}, and {last}")])
-            .mend(advice, format!("etcdctl compaction {}", sparing_revision(now)))
-    })
+    if now
+        .up()
+        .any(|(one, _)| one.program != Some(Implementation::Etcdd) && retention(one).is_none())
+    {
+        let why = "it is unknown, because etcd does not show settings from files and variables";
+        return report.skip(format!("whether a member compacts the {kept} revisions"), why);
+    }
+    let last = match compacted {
+        0 => "the history was never compacted".to_owned(),
+        revision => format!("the last compaction was at revision {revision}"),
+    };
+    let summary = format!("{kept} revisions are kept, and no member compacts them");
+    let advice = format!(
+        "restart the members, one at a time, with the period that clients need; or discard old \
+         history for good at once with `etcdctl compaction {}`",
+        sparing_revision(now)
+    );
+    let command = restart(now, "--auto-compaction-mode=periodic --auto-compaction-retention=1h");
+    let finding = Finding::new(Check::HistoryUncompacted, Severity::Warning, summary)
+        .because([format!("the newest revision is {newest}, and {last}")]);
+    report.findings.push(finding.mend(advice, command));
 }
 
 fn prefixes(sizes: &[PrefixSize], thresholds: &Thresholds, report: &mut Report) {
@@ -260,11 +276,22 @@ fn sparing_revision(now: &Survey) -> u64 {
     newest - (kept / 10).min(SPARED_REVISIONS_MAX)
 }
 
+fn raise_quota(now: &Survey) -> String {
+    let largest = now.up().filter_map(|(_, status)| status.quota_bytes).max();
+    let bytes = largest.map_or("BYTES".to_owned(), |bytes| bytes.saturating_mul(2).to_string());
+    restart(now, &format!("--quota-backend-bytes={bytes}"))
+}
+
 /// The commands that free the space of the history. A second compaction at a revision would fail.
 fn compact(now: &Survey, revision: u64) -> String {
-    let defrag = "etcdctl defrag --cluster";
+    // `--cluster` would fail if a member is down.
+    let urls =
+        now.up().filter(|(one, _)| one.serves()).filter_map(|(one, _)| one.endpoint.as_ref());
+    let is_whole = now.up().count() == now.members.len();
+    let members = if is_whole { "--cluster".to_owned() } else { endpoints(urls) };
+    let defrag = format!("etcdctl defrag {members}");
     match compacted_revision(now) {
-        Some(compacted) if compacted >= revision => defrag.to_owned(),
+        Some(compacted) if compacted >= revision => defrag,
         _ => format!("etcdctl compaction --physical {revision} && {defrag}"),
     }
 }

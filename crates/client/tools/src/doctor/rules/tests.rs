@@ -56,6 +56,7 @@ fn cluster(change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
         flags: BTreeMap::new(),
         has_auth: Ok(true),
         open_for: Ok(None),
+        waiting: Ok(Vec::new()),
         prefixes: Ok(Vec::new()),
         clients: Ok(Vec::new()),
         certificates: Vec::new(),
@@ -88,6 +89,9 @@ fn found(evidence: Evidence) -> Vec<String> {
     let findings = judged(evidence).findings.into_iter();
     let lines = findings.map(|one| {
         assert!(!one.evidence.is_empty() && !one.command.is_empty(), "{one:?}");
+        let is_destructive =
+            ["remove", "compaction "].iter().any(|word| one.command.contains(word));
+        assert!(!is_destructive, "{one:?}");
         format!("{} {}", one.id, one.members.join(",")).trim().to_owned()
     });
     lines.collect()
@@ -148,7 +152,7 @@ fn a_member_that_its_peers_reach_is_not_to_be_removed() {
             all[first..].iter_mut().for_each(|one| stop(one, MemberState::Down));
         })
     };
-    assert_eq!(judged(out_of_reach(2)).findings[0].command, "etcdctl endpoint health --cluster");
+    assert!(!judged(out_of_reach(2)).findings[0].advice.contains("member remove"));
     assert_eq!(found(out_of_reach(1)), NONE);
 }
 
@@ -180,10 +184,9 @@ fn a_forecast_needs_action_only_after_a_long_interval() {
         judged(Evidence { before, ..grown })
     };
     assert!(!grown_in(2_000).needs_action());
-    assert_eq!(
-        grown_in(600_000).findings[0].command,
-        "etcdctl compaction --physical 3600 && etcdctl defrag --cluster"
-    );
+    let finding = grown_in(600_000).findings.remove(0);
+    assert_eq!(finding.command, "etcdd ... --quota-backend-bytes=4000000000");
+    assert!(finding.advice.contains("compaction --physical 3600 && etcdctl defrag --cluster"));
     assert!(grown_in(600_000).needs_action());
 }
 
@@ -466,6 +469,37 @@ fn a_backup_must_exist_and_be_recent() {
     assert_eq!(check(on_day(999)), None);
     assert_eq!(check(on_day(998)), Some(Check::BackupOld));
     assert_eq!(check(Err("it is empty".to_owned())), Some(Check::BackupMissing));
+}
+
+#[test]
+fn refusals_need_action_while_they_last() {
+    let refusing =
+        |count: u32| showing(&format!("etcdd_memory_refusals_total{{purpose=\"a\"}} {count}"));
+    assert_eq!(found(refusing(0)), NONE);
+    assert_eq!(found(refusing(1)), ["requests-refused m2"]);
+    assert!(!judged(refusing(1)).needs_action());
+    assert!(judged(Evidence { before: refusing(1).before, ..refusing(2) }).needs_action());
+}
+
+#[test]
+fn a_member_out_of_service_a_waiting_upgrade_and_a_slow_journal_are_found() {
+    let notice = vec![format!("{}: why", proto::OUT_OF_SERVICE)];
+    let evidence = cluster(|members| status(&mut members[1]).errors = notice);
+    assert_eq!(found(evidence), ["member-out-of-service m2"]);
+    let waiting = Evidence { waiting: Ok(vec!["quotas".to_owned()]), ..healthy() };
+    assert_eq!(found(waiting), ["upgrade-unfinished"]);
+    let leading = |page: &str| {
+        let page = format!("etcdd_journal_healthy 1\n{page}");
+        journal(1, |members| members[0].metrics = Some(Metrics::parse(&page)))
+    };
+    assert_eq!(found(leading("etcdd_journal_held_transactions 9000")), ["journal-slow m1"]);
+    let name = "etcdd_journal_append_duration_seconds";
+    let appended = |count, sum| leading(&format!("{}{name}_sum {sum}", histogram(name, count, 0)));
+    assert_eq!(
+        found(Evidence { before: appended(1, 0).before, ..appended(3, 4) }),
+        ["journal-slow m1"]
+    );
+    assert_eq!(found(Evidence { before: appended(1, 0).before, ..appended(99, 4) }), NONE);
 }
 
 #[test]

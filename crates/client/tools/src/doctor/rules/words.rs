@@ -30,8 +30,13 @@ pub(super) fn restart(survey: &Survey, flags: &str) -> String {
 
 /// The command that asks these URLs. `--cluster` would need a quorum.
 pub(super) fn status_at<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
+    format!("etcdctl endpoint status -w table {}", endpoints(urls))
+}
+
+/// The flag that names these URLs.
+pub(super) fn endpoints<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
     let urls: Vec<_> = urls.into_iter().map(|url| shell_word(&escape(url.as_bytes()))).collect();
-    format!("etcdctl endpoint status -w table --endpoints={}", urls.join(","))
+    format!("--endpoints={}", urls.join(","))
 }
 
 /// A text with Go's escapes as one word for a shell.

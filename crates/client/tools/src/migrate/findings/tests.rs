@@ -20,6 +20,8 @@ fn cluster(version: &str) -> Facts {
         has_auth: Ok(true),
         has_users_of_3_4: Ok(false),
         is_downgrading: Ok(false),
+        differences: Vec::new(),
+        kept_free_bytes: 0,
         free_bytes: Some(3_000),
     }
 }

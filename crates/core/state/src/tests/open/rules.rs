@@ -8,7 +8,7 @@ use fastrand::Rng;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AuthStatusRequest, RangeRequest};
-use units::{Index, NodeId};
+use units::{EntryKind, Index, NodeId, Time};
 
 use super::{beside, plain_version, secured_beside, seeded, txn, url, v2_request};
 use crate::open::{Forbidden, read_store};
@@ -68,7 +68,7 @@ fn v2_requests_publish_names_and_versions() {
 }
 
 #[test]
-fn a_member_halts_before_an_entry_that_it_would_apply_differently() {
+fn a_member_leaves_service_at_an_entry_that_it_would_apply_differently() {
     let mut plain = Command::default();
     let request = plain.auth_user_add.get_or_insert_default();
     (request.name, request.password) = ("ann".into(), "secret".repeat(13));
@@ -79,14 +79,25 @@ fn a_member_halts_before_an_entry_that_it_would_apply_differently() {
         v2_request("PUT", "/0/members/1/attributes", "{"),
         plain.encode_to_vec(),
         auth_enable().encode_to_vec(),
+        // A role whose name is not UTF-8, and bytes that are no message.
+        b"\x82\x4b\x03\x0a\x01\xff".to_vec(),
+        b"\xff".to_vec(),
     ];
     for data in entries {
         let mut world = beside(4);
         assert!(!world.published().admits_proposal(&data.clone().into()));
-        let halt = world.apply_bytes(data).unwrap_err();
+        // A conversion halts before the entry.
+        let entry = beside(4).entry(EntryKind::Normal, data.clone());
+        let halt = beside(4).machine.apply(Time::ZERO, &[entry]).unwrap_err();
         assert!(matches!(halt, Halt::Incompatible { index: Index(2), .. }), "{halt}");
-        assert!(!halt.to_string().contains("secret"));
-        assert_eq!(world.published().applied.index, Index(1));
+
+        world.apply_bytes(data).unwrap();
+        assert!(world.apply(written(put("a", "1"))).completions.is_empty());
+        world.change(&MemberChange::Add(member(7, "http://seven"))).unwrap();
+        let world = world.restart(usize::MAX);
+        let reason = world.published().out_of_service().unwrap();
+        assert!(reason.index == Index(2) && !reason.why.contains("secret"), "{reason}");
+        assert!(world.keys().is_empty() && world.published().members.current.len() == 1);
     }
     let sync = Bytes::from(v2_request("SYNC", "", ""));
     assert!(beside(4).published().admits_proposal(&sync));
@@ -191,7 +202,7 @@ fn an_open_cluster_forbids_what_etcd_cannot_apply() {
     let cases = [
         (v2::command(&set("/k", "v")), Forbidden::V2Api, true),
         (downgrade_to(None), Forbidden::Downgrade, true),
-        (plain_version(7), Forbidden::ClusterVersion, true),
+        (plain_version(4), Forbidden::ClusterVersion, true),
         (auth_enable(), Forbidden::Authentication, false),
         (alarm_command(AlarmAction::Activate, 1, 9), Forbidden::AlarmType, true),
         (alarm_command(AlarmAction::Activate, 1, 0), Forbidden::AlarmType, false),

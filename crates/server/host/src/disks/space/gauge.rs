@@ -1,26 +1,8 @@
 //! Derives the level of a disk from its free bytes.
 
+use home::SpaceLimits;
+
 use super::DiskSpace;
-
-/// Below this many free bytes, requests that take space are refused. The rest is for work that
-/// continues without them: the log's next file, allocated in advance (8 MB), memtables under load
-/// (some 128 MiB), merges of files, which free space only at their end, and requests that delete.
-const LOW_BYTES_MAX: u64 = 512 << 20;
-/// On a small disk, the limit is the disk's size divided by this number.
-const LOW_DIVISOR: u64 = 8;
-
-/// Below this many free bytes, the reserve is removed. If it is removed already, nothing enters the
-/// log any more. The rest is for entries that are in the log and must still be flushed, and for the
-/// log's next file (8 MB).
-const FULL_BYTES_MAX: u64 = 64 << 20;
-/// The same for a small disk.
-const FULL_DIVISOR: u64 = 32;
-
-/// The size of the reserve. It equals the room that must be left when the disk counts as full,
-/// because another program may take all the other room between two checks.
-const RESERVE_BYTES_MAX: u64 = FULL_BYTES_MAX;
-/// The same for a small disk.
-const RESERVE_DIVISOR: u64 = 8;
 
 /// How much room there is on a disk. A greater level means less room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,7 +37,7 @@ impl LevelTracker {
     pub(crate) fn reserve_action(room: DiskSpace, kept: bool) -> ReserveAction {
         // The disk must still be ample when the reserve has taken its space. Otherwise the reserve
         // itself would make space low.
-        let ample = ample_again(room).saturating_add(reserve(room));
+        let ample = SpaceLimits::of(room.total).to_begin();
         if kept && room.free < full(room) {
             ReserveAction::Remove
         } else if !kept && room.free >= ample {
@@ -94,20 +76,20 @@ pub(crate) fn usable(room: DiskSpace) -> u64 {
 
 /// The size of the reserve.
 pub(crate) fn reserve(room: DiskSpace) -> u64 {
-    RESERVE_BYTES_MAX.min(room.total / RESERVE_DIVISOR)
+    SpaceLimits::of(room.total).reserve
 }
 
 fn low(room: DiskSpace) -> u64 {
-    LOW_BYTES_MAX.min(room.total / LOW_DIVISOR)
+    SpaceLimits::of(room.total).low
 }
 
 fn full(room: DiskSpace) -> u64 {
-    FULL_BYTES_MAX.min(room.total / FULL_DIVISOR)
+    SpaceLimits::of(room.total).full
 }
 
 /// The free bytes at which a disk that was low is ample again.
 fn ample_again(room: DiskSpace) -> u64 {
-    low(room) + low(room) / 4
+    SpaceLimits::of(room.total).ample
 }
 
 #[cfg(test)]

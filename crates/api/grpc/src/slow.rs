@@ -1,0 +1,93 @@
+//! etcd's log line `request stats`, for calls that take long.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use prost::Message;
+use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+use proto::{Method, describe, spliced};
+use services::SplicedRange;
+use tracing::warn;
+
+/// What a call about keys notes for that line. Its request is decoded again only if it is slow.
+#[derive(Default)]
+pub(crate) struct Notes {
+    pub(crate) request: Bytes,
+    /// See [`Counted::count`].
+    pub(crate) count: i64,
+}
+
+/// The answer to a call about keys.
+pub(crate) trait Counted {
+    /// The number of keys that were read or deleted. For a transaction, 1 if it has succeeded.
+    fn count(&self) -> i64;
+}
+
+impl Counted for SplicedRange {
+    fn count(&self) -> i64 {
+        self.first.count
+    }
+}
+
+impl Counted for spliced::PutResponse {
+    fn count(&self) -> i64 {
+        0
+    }
+}
+
+impl Counted for spliced::DeleteRangeResponse {
+    fn count(&self) -> i64 {
+        self.deleted
+    }
+}
+
+impl Counted for spliced::TxnResponse {
+    fn count(&self) -> i64 {
+        self.succeeded.into()
+    }
+}
+
+impl Notes {
+    /// Logs a call whose answer has so many bytes.
+    #[cold]
+    pub(crate) fn log(
+        self,
+        method: Method,
+        remote: Option<SocketAddr>,
+        took: Duration,
+        answer_bytes: usize,
+    ) {
+        let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
+        let Self { request, count } = self;
+        let (bytes, answer_bytes) = (signed(request.len()), signed(answer_bytes));
+        let described = match method {
+            Method::KvRange => RangeRequest::decode(request)
+                .map(|range| ([0, bytes, count, answer_bytes], describe::range(&range))),
+            Method::KvPut => PutRequest::decode(request)
+                .map(|put| ([1, bytes, 0, answer_bytes], describe::put(&put))),
+            Method::KvDeleteRange => DeleteRangeRequest::decode(request)
+                .map(|delete| ([0, bytes, count, answer_bytes], describe::delete_range(&delete))),
+            Method::KvTxn => TxnRequest::decode(request).map(|txn| {
+                let chosen = if count == 1 { &txn.success } else { &txn.failure };
+                let bytes = signed(chosen.iter().map(Message::encoded_len).sum());
+                ([signed(chosen.len()), bytes, 0, answer_bytes], describe::txn(&txn))
+            }),
+            _ => Ok(([-1; 4], String::new())),
+        };
+        let (numbers, content) = described.unwrap_or(([-1; 4], String::new()));
+        warn!(
+            "start time" = go::log_time(Timestamp::now() - took, 6),
+            "time spent" = ?took,
+            "remote" = remote.map(tracing::field::display),
+            "response type" = method.path(),
+            "request count" = numbers[0],
+            "request size" = numbers[1],
+            "response count" = numbers[2],
+            "response size" = numbers[3],
+            "request content" = content,
+            "request stats"
+        );
+    }
+}

@@ -1,0 +1,173 @@
+//! etcd's decision about a range whose end is before its key.
+//!
+//! Such a range selects no keys, but its refusal also refuses the rest of a transaction. etcd looks
+//! for a permission that contains the key, in a red-black tree of intervals. That search gives up
+//! at a node whose interval lies between the range's end and its key. So the decision depends on
+//! the shape of the tree, and this module builds a tree of the same shape.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use proto::authpb::Permission;
+
+/// How permissions that begin at the same key are ordered in the tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TreeOrder {
+    /// In the order of their insertion, as up to etcd 3.6.
+    ByKey,
+    /// By their ends, as from etcd 3.7.
+    ByKeyAndEnd,
+}
+
+/// A limit of an interval.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Limit {
+    Key(Bytes),
+    AfterAll,
+}
+
+impl Limit {
+    /// As in etcd, the empty key is after all others.
+    fn of(key: Bytes) -> Self {
+        if key.is_empty() { Self::AfterAll } else { Self::Key(key) }
+    }
+}
+
+struct Node {
+    begin: Limit,
+    end: Limit,
+    is_red: bool,
+    parent: Option<usize>,
+    /// The left and the right one.
+    children: [Option<usize>; 2],
+}
+
+/// The permissions of a user for one kind of access.
+#[derive(Default)]
+pub(crate) struct Tree {
+    nodes: Vec<Node>,
+    root: Option<usize>,
+}
+
+impl Tree {
+    /// The tree after these permissions were inserted one after the other.
+    pub(crate) fn of<'a>(
+        permissions: impl Iterator<Item = &'a Permission>,
+        order: TreeOrder,
+    ) -> Self {
+        let mut tree = Self::default();
+        for Permission { key, range_end, .. } in permissions {
+            let end = match &range_end[..] {
+                [] => Limit::Key([key, &[0][..]].concat().into()),
+                [0] => Limit::AfterAll,
+                _ => Limit::Key(range_end.clone()),
+            };
+            tree.insert(Limit::of(key.clone()), end, order);
+        }
+        tree
+    }
+
+    /// Whether etcd's search finds a permission for the key. `end` is before `key`.
+    pub(crate) fn permits(&self, key: &[u8], end: &[u8]) -> bool {
+        let [key, end] = [key, end].map(|bytes| Limit::of(Bytes::copy_from_slice(bytes)));
+        let mut waiting: Vec<usize> = self.root.into_iter().collect();
+        while let Some(at) = waiting.pop() {
+            let Node { begin, end: node_end, children: [left, right], .. } = &self.nodes[at];
+            if key < *begin {
+                waiting.extend(left);
+            } else if key < *node_end {
+                return true;
+            } else if *begin < end {
+                waiting.extend(left.iter().chain(right));
+            }
+        }
+        false
+    }
+
+    fn insert(&mut self, begin: Limit, end: Limit, order: TreeOrder) {
+        let (mut parent, mut side, mut next) = (None, 0, self.root);
+        while let Some(at) = next {
+            let node = &self.nodes[at];
+            let is_before = begin < node.begin
+                || order == TreeOrder::ByKeyAndEnd && begin == node.begin && end < node.end;
+            (parent, side) = (Some(at), usize::from(!is_before));
+            next = node.children[side];
+        }
+        let new = self.nodes.len();
+        self.nodes.push(Node { begin, end, is_red: true, parent, children: [None; 2] });
+        self.attach(parent, side, Some(new));
+        self.balance(new);
+    }
+
+    /// Restores the colours after the insertion of a red node.
+    fn balance(&mut self, mut at: usize) {
+        while let Some(mut parent) = self.nodes[at].parent.filter(|one| self.nodes[*one].is_red) {
+            let top = self.nodes[parent].parent.expect("the root is black");
+            let side = self.side_of(parent);
+            let uncle = self.nodes[top].children[1 - side];
+            self.nodes[top].is_red = true;
+            if let Some(uncle) = uncle.filter(|uncle| self.nodes[*uncle].is_red) {
+                (self.nodes[parent].is_red, self.nodes[uncle].is_red) = (false, false);
+                at = top;
+                continue;
+            }
+            if self.side_of(at) != side {
+                self.lift(at);
+                parent = at;
+            }
+            self.nodes[parent].is_red = false;
+            self.lift(parent);
+            break;
+        }
+        self.nodes[self.root.expect("a node was inserted")].is_red = false;
+    }
+
+    /// Rotates a node above its parent.
+    fn lift(&mut self, at: usize) {
+        let parent = self.nodes[at].parent.expect("the root is not lifted");
+        let side = self.side_of(at);
+        self.attach(self.nodes[parent].parent, self.side_of(parent), Some(at));
+        self.attach(Some(parent), side, self.nodes[at].children[1 - side]);
+        self.attach(Some(at), 1 - side, Some(parent));
+    }
+
+    /// Makes a node a child of another one, or the root.
+    fn attach(&mut self, parent: Option<usize>, side: usize, child: Option<usize>) {
+        *parent.map_or(&mut self.root, |parent| &mut self.nodes[parent].children[side]) = child;
+        if let Some(child) = child {
+            self.nodes[child].parent = parent;
+        }
+    }
+
+    fn side_of(&self, at: usize) -> usize {
+        let parent = self.nodes[at].parent.map(|parent| &self.nodes[parent]);
+        usize::from(parent.is_some_and(|parent| parent.children[1] == Some(at)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    fn prefixes(names: &str) -> Tree {
+        let permission = |name: char| Permission {
+            key: format!("/{name}/").into(),
+            range_end: format!("/{name}0").into(),
+            ..Permission::default()
+        };
+        let permissions: Vec<_> = names.chars().map(permission).collect();
+        Tree::of(permissions.iter(), TreeOrder::ByKeyAndEnd)
+    }
+
+    #[test]
+    fn only_a_permission_above_the_key_s_one_hides_it() {
+        assert!(!prefixes("abc").permits(b"/c/old", b"/a/old"));
+        assert!(prefixes("abc").permits(b"/c/old", b"/b/old"));
+        assert!(prefixes("abc").permits(b"/b/old", b"/"));
+        assert!(prefixes("cb").permits(b"/c/old", b"/a/old"));
+        assert!(!prefixes("bc").permits(b"/c/old", b"/a/old"));
+        assert!(!prefixes("ab").permits(b"/c/old", b"/b/old"));
+    }
+}

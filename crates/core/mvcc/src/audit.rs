@@ -1,0 +1,49 @@
+//! Compares the heads, from which reads are served, with the history, which hashes cover.
+
+use core::ops::Bound;
+
+use backend::{Direction, Fault, Projection, Step, View};
+
+use crate::folded::Unfolded;
+use crate::reader::Reader;
+use crate::revision::RevisionKey;
+use crate::tables::{HEADS, Head, REVISIONS, Version, read_head, scan};
+
+impl Reader<'_> {
+    /// Whether the head of each key is its newest version in the history. This reads both tables,
+    /// and looks up a head for each version.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn heads_match_history(&self) -> Result<bool, Fault> {
+        let (all, how) =
+            ((Bound::Unbounded, Bound::Unbounded), (Direction::Ascending, Projection::Records));
+        let (mut matches, mut confirmed, mut living) = (true, 0_u64, 0_u64);
+        scan(self.view, REVISIONS, all, how, &mut |key, value| {
+            let version = Version::read(value)?;
+            let meta = version.meta()?;
+            let stored = Unfolded(self.view).get(HEADS, meta.key(version.record()))?;
+            matches =
+                match (stored.as_deref().map(read_head).transpose()?, RevisionKey::decode(key)) {
+                    (Some((head, whole)), Some(at)) if head.at == at => {
+                        confirmed += u64::from(head.lives());
+                        let life = head.life.map(|life| (life.create, life.version, life.lease));
+                        life == (!version.tombstone).then_some((
+                            meta.create,
+                            meta.version,
+                            meta.lease,
+                        )) && whole.is_none_or(|whole| whole.record == version.record())
+                    }
+                    (Some((head, _)), Some(at)) => head.at > at,
+                    _ => false,
+                };
+            Ok(if matches { Step::Next } else { Step::Stop })
+        })?;
+        scan(self.view, HEADS, all, how, &mut |_, value| {
+            living += u64::from(Head::read(value)?.lives());
+            Ok(Step::Next)
+        })?;
+        Ok(matches && confirmed == living)
+    }
+}

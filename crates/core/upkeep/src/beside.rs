@@ -1,0 +1,14 @@
+//! The duties of each member of an open cluster, whether it leads or not.
+//!
+//! No imitation of etcd is complete, so `comparison` looks for differences, and `verdict` decides
+//! who gives way. `following` keeps the cluster's version at that of etcd. `resignation` passes on
+//! the leadership of a member that is out of service.
+
+mod comparison;
+mod following;
+mod resignation;
+mod verdict;
+
+pub(crate) use comparison::Comparisons;
+pub(crate) use following::Following;
+pub(crate) use resignation::Resignation;

@@ -1,0 +1,106 @@
+//! Decides who gives way when members of an open cluster differ.
+//!
+//! Members that run one program can all be wrong in the same way, and etcd has the data that
+//! clients had before. So etcdd gives way wherever the cluster can serve without it.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use state::Members;
+use units::NodeId;
+
+/// How a peer's data compares with this member's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Likeness {
+    Equal,
+    Different,
+    /// The peer is out of service, so its data does not matter.
+    Void,
+}
+
+/// What this member does.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// It serves on. A peer that runs etcdd and differs decides about itself.
+    Serve,
+    LeaveService,
+    /// It raises the alarm CORRUPT for these voters, which run etcd.
+    Alarm(Vec<NodeId>),
+}
+
+/// The verdict of the member `node`. `peers` lacks those that could not be compared.
+pub(super) fn verdict(
+    node: NodeId,
+    members: &Members,
+    peers: &BTreeMap<NodeId, Likeness>,
+    etcd: &BTreeSet<NodeId>,
+) -> Verdict {
+    let is = |id: NodeId, likeness| peers.get(&id) == Some(&likeness);
+    let voters = members.current.iter().filter(|(id, member)| !member.is_learner && **id != node);
+    let voters = voters.map(|(id, _)| *id);
+    if members.current.get(&node).is_none_or(|own| own.is_learner) {
+        let any = |likeness| voters.clone().any(|id| is(id, likeness));
+        let is_alone = any(Likeness::Different) && !any(Likeness::Equal);
+        return if is_alone { Verdict::LeaveService } else { Verdict::Serve };
+    }
+    if members.is_majority(|id| is(id, Likeness::Different)) {
+        return Verdict::LeaveService;
+    }
+    let of_etcd: Vec<NodeId> = voters.clone().filter(|id| etcd.contains(id)).collect();
+    if of_etcd.is_empty() || !of_etcd.iter().all(|id| is(*id, Likeness::Different)) {
+        // If members that run etcd differ among themselves, they would also serve without etcdd.
+        Verdict::Serve
+    } else if members.is_majority(|id| id == node || is(id, Likeness::Equal)) {
+        Verdict::Alarm(of_etcd)
+    } else if voters.clone().all(|id| peers.contains_key(&id)) {
+        Verdict::LeaveService
+    } else {
+        Verdict::Serve
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    /// The verdict of the member 0. Each character is a peer that is equal, different, void or
+    /// silent. Capitals run etcd.
+    fn judged(is_learner: bool, text: &str) -> Verdict {
+        let (mut members, mut peers, mut etcd) =
+            (Members::default(), BTreeMap::new(), BTreeSet::new());
+        for (id, letter) in (0..).map(NodeId).zip("-".chars().chain(text.chars())) {
+            let (peer_urls, client_urls, name) = Default::default();
+            let is_learner = is_learner && id.0 == 0;
+            let member = state::Member { id: id.0, is_learner, peer_urls, client_urls, name };
+            members.current.insert(id, member);
+            etcd.extend(letter.is_uppercase().then_some(id));
+            let likeness = match letter.to_ascii_lowercase() {
+                'e' => Likeness::Equal,
+                'd' => Likeness::Different,
+                'v' => Likeness::Void,
+                _ => continue,
+            };
+            peers.insert(id, likeness);
+        }
+        verdict(NodeId(0), &members, &peers, &etcd)
+    }
+
+    #[test]
+    fn a_minority_of_etcdd_gives_way_and_only_a_majority_raises_the_alarm() {
+        for peers in ["DD", "D", "dd", "Dv", "DDDe", "DDe"] {
+            assert_eq!(judged(false, peers), Verdict::LeaveService, "{peers}");
+        }
+        for peers in ["", "EE", "ED", "Ds", "DS", "Ed", "ed", "DDSe"] {
+            assert_eq!(judged(false, peers), Verdict::Serve, "{peers}");
+        }
+        assert_eq!(judged(false, "De"), Verdict::Alarm(vec![NodeId(1)]));
+    }
+
+    #[test]
+    fn a_learner_never_raises_the_alarm() {
+        assert_eq!(judged(true, "DSS"), Verdict::LeaveService);
+        assert_eq!(judged(true, "Dee"), Verdict::Serve);
+    }
+}

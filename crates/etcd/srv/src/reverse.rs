@@ -1,0 +1,53 @@
+//! All names of an address. The C library returns only the first one.
+
+use std::fs;
+use std::net::IpAddr;
+
+use crate::resolver::Resolver;
+
+/// The names of an address in `/etc/hosts`, or else in DNS, as Go finds them. This blocks.
+///
+/// # Errors
+///
+/// When no name server answers.
+pub fn reverse_names(address: IpAddr) -> Result<Vec<String>, String> {
+    // The file is optional.
+    let hosts = fs::read("/etc/hosts").unwrap_or_default();
+    let names = in_hosts(&String::from_utf8_lossy(&hosts), address);
+    if names.is_empty() { Resolver::configured()?.pointers(&reversed(address)) } else { Ok(names) }
+}
+
+fn in_hosts(text: &str, address: IpAddr) -> Vec<String> {
+    let names = text.lines().filter_map(|line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        (words.next()?.parse::<IpAddr>().ok()?.to_canonical() == address).then_some(words)
+    });
+    names.flatten().map(str::to_owned).collect()
+}
+
+/// The name whose PTR records belong to an address.
+fn reversed(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(address) => {
+            let [a, b, c, d] = address.octets();
+            format!("{d}.{c}.{b}.{a}.in-addr.arpa")
+        }
+        IpAddr::V6(address) => {
+            let digits = format!("{:032x}", address.to_bits());
+            digits.chars().rev().flat_map(|digit| [digit, '.']).chain("ip6.arpa".chars()).collect()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_name_on_each_line_of_an_address_counts() {
+        let hosts = "10.0.0.1\ta b # c\r\n10.0.0.2 d\n# 10.0.0.1 e\n::ffff:10.0.0.1 f";
+        assert_eq!(in_hosts(hosts, [10, 0, 0, 1].into()), ["a", "b", "f"]);
+        assert_eq!(reversed([10, 0, 0, 1].into()), "1.0.0.10.in-addr.arpa");
+        assert!(reversed([0xfe80, 0, 0, 0, 0, 0, 0, 0x12].into()).starts_with("2.1.0.0."));
+    }
+}

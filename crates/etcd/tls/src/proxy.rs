@@ -1,0 +1,93 @@
+//! The proxy that the environment names, by the rules of Go's gRPC client.
+
+use std::env;
+use std::net::IpAddr;
+
+use http::Uri;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+
+/// The values of `HTTPS_PROXY` and `NO_PROXY`. They hold with and without TLS.
+#[derive(Clone, Default)]
+pub(crate) struct ProxyRules {
+    proxy: String,
+    exceptions: String,
+}
+
+impl ProxyRules {
+    pub(crate) fn of_environment() -> Self {
+        let variable = |name: &str| {
+            let values = [name.to_owned(), name.to_lowercase()].map(env::var);
+            values.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default()
+        };
+        Self { proxy: variable("HTTPS_PROXY"), exceptions: variable("NO_PROXY") }
+    }
+
+    /// The proxy for a server, if it has one. This machine has none.
+    pub(crate) fn proxy_for(&self, host: &str, port: u16) -> Option<Intercept> {
+        let is_loopback = host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
+        if self.proxy.is_empty() || is_loopback || host.eq_ignore_ascii_case("localhost") {
+            return None;
+        }
+        // The library knows no ports among the exceptions, and no `*` before a domain.
+        let exceptions = self.exceptions.split(',').map(str::trim).filter_map(|one| {
+            let one = one.strip_prefix('*').filter(|rest| !rest.is_empty()).unwrap_or(one);
+            match one
+                .rsplit_once(':')
+                .filter(|(name, _)| name.ends_with(']') || !name.contains(':'))
+            {
+                Some((name, only)) => {
+                    (only.parse() == Ok(port)).then(|| name.trim_matches(['[', ']']))
+                }
+                None => Some(one),
+            }
+        });
+        let exceptions: Vec<&str> = exceptions.collect();
+        if exceptions.contains(&"*") {
+            return None;
+        }
+        let matcher = Matcher::builder().https(self.proxy.clone()).no(exceptions.join(",")).build();
+        matcher.intercept(&authority(host, port)?)
+    }
+}
+
+/// Shows no URL, because it can contain a password.
+impl std::fmt::Debug for ProxyRules {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ProxyRules").finish_non_exhaustive()
+    }
+}
+
+/// The URI of a server, as the request `CONNECT` needs it.
+pub(crate) fn authority(host: &str, port: u16) -> Option<Uri> {
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    format!("https://{host}:{port}").parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ProxyRules;
+
+    #[test]
+    fn exceptions_and_this_machine_are_reached_directly() {
+        let exceptions = "a.test, *.b.test,c.test:2379,10.0.0.0/8,[fd00::1]:2379".to_owned();
+        let rules = ProxyRules { proxy: "proxy.test:3128".to_owned(), exceptions };
+        let has_proxy = |host, port| rules.proxy_for(host, port).is_some();
+        for host in [
+            "localhost",
+            "127.0.0.2",
+            "::1",
+            "x.a.test",
+            "x.b.test",
+            "c.test",
+            "10.1.2.3",
+            "fd00::1",
+        ] {
+            assert!(!has_proxy(host, 2379), "{host}");
+        }
+        assert!(
+            has_proxy("c.test", 2380) && has_proxy("xa.test", 2379) && has_proxy("11.0.0.1", 1)
+        );
+        let all = ProxyRules { exceptions: "*".to_owned(), ..rules.clone() };
+        assert!(all.proxy_for("11.0.0.1", 1).is_none());
+    }
+}

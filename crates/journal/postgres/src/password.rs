@@ -1,0 +1,86 @@
+//! Where the password comes from.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::url::Host;
+
+pub(crate) enum Password {
+    Fixed(Option<Vec<u8>>),
+    /// A file with only the password.
+    File(PathBuf),
+    /// A file like `.pgpass`, and the database and the user to look for.
+    Listed(PathBuf, [String; 2]),
+}
+
+impl Password {
+    /// The present password for a host. A file is read each time, so that it can be replaced.
+    pub(crate) fn read(&self, host: &Host) -> Result<Option<Vec<u8>>, String> {
+        match self {
+            Self::Fixed(password) => Ok(password.clone()),
+            Self::File(path) => {
+                let mut password = fs::read(path).map_err(|error| unreadable(path, &error))?;
+                while matches!(password.last(), Some(b'\r' | b'\n')) {
+                    password.pop();
+                }
+                Ok(Some(password))
+            }
+            Self::Listed(path, [database, user]) => {
+                // libpq also does without a file that is missing, or that others can read.
+                let Ok(about) = fs::metadata(path) else { return Ok(None) };
+                if about.permissions().mode() & 0o077 != 0 {
+                    tracing::warn!(?path, "ignored a password file without mode 0600");
+                    return Ok(None);
+                }
+                let text = fs::read(path).map_err(|error| unreadable(path, &error))?;
+                let (text, port) = (String::from_utf8_lossy(&text), host.port.to_string());
+                let names = [Some(&*host.name), host.socket().map(|_| "localhost")];
+                let mut names = names.into_iter().flatten();
+                Ok(names.find_map(|name| find(&text, [name, &port, database, user])))
+            }
+        }
+    }
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> String {
+    format!("the journal's password cannot be read from {}: {error}", path.display())
+}
+
+/// The password in the first line `host:port:database:user:password` that matches.
+fn find(text: &str, wanted: [&str; 4]) -> Option<Vec<u8>> {
+    text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
+        let fields = fields(line);
+        let matches =
+            fields.iter().zip(wanted).all(|(field, wanted)| field == "*" || field == wanted);
+        fields.into_iter().nth(wanted.len()).filter(|_| matches).map(String::into_bytes)
+    })
+}
+
+/// A backslash takes the meaning from the character after it.
+fn fields(line: &str) -> Vec<String> {
+    let (mut fields, mut field, mut characters) = (Vec::new(), String::new(), line.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            ':' => fields.push(std::mem::take(&mut field)),
+            '\\' => field.push(characters.next().unwrap_or(character)),
+            _ => field.push(character),
+        }
+    }
+    fields.push(field);
+    fields
+}
+
+#[cfg(test)]
+mod tests {
+    use super::find;
+
+    #[test]
+    fn the_first_line_that_matches_has_the_password() {
+        let text =
+            "#*:*:*:*:no\r\none:1\r\none:2:*:*:no\r\n\\:\\:1:*:d:*:a\\:b\\\\\r\n*:*:*:u:last\r\n";
+        assert_eq!(find(text, ["::1", "1", "d", "u"]).unwrap(), b"a:b\\");
+        assert_eq!(find(text, ["one", "1", "d", "u"]).unwrap(), b"last");
+        assert_eq!(find(text, ["one", "1", "d", "v"]), None);
+    }
+}

@@ -1,0 +1,66 @@
+//! A connection over TCP or a Unix socket, which counts its answers.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+
+use tls::{Connector, Stream};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::UnixStream;
+
+use crate::url::Host;
+
+pub(crate) struct Socket {
+    stream: Box<dyn Stream>,
+    reads: Arc<AtomicU64>,
+}
+
+impl Socket {
+    /// Connects without TLS. Each read that ends adds one to `reads`.
+    pub(crate) async fn connect(
+        connector: &Connector,
+        host: &Host,
+        reads: &Arc<AtomicU64>,
+    ) -> io::Result<Self> {
+        let stream: Box<dyn Stream> = match host.socket() {
+            Some(path) => Box::new(UnixStream::connect(path).await?),
+            None => {
+                let address = host.address.as_ref().unwrap_or(&host.name);
+                Box::new(connector.connect_plain(address, host.port).await?)
+            }
+        };
+        Ok(Self { stream, reads: Arc::clone(reads) })
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = ready!(Pin::new(&mut self.stream).poll_read(context, bytes));
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        Poll::Ready(read)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

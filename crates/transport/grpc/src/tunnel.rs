@@ -1,0 +1,195 @@
+//! Connections through proxies that do not pass gRPC: those that speak only HTTP/1.1, buffer
+//! requests, or drop trailers.
+//!
+//! Such a proxy passes what etcd's peers need: the endless response to a `GET`. A tunnel consists
+//! of two of them, one from each member, and carries an ordinary connection of HTTP/2.
+//!
+//! ```text
+//!   dialer                                                          peer
+//!     ── GET /etcdd/tunnel/ID, with the introduction ─────────────────►
+//!     ◄───────────────────────── GET /etcdd/tunnel/ID/back ────────────
+//!     ══ its response: the dialer's bytes ════════════════════════════►
+//!     ◄═══════════════════════ the first response: the peer's bytes ═══
+//! ```
+//!
+//! The id is random, so only the peer can claim the dialer's bytes. The pings of HTTP/2 keep both
+//! responses from being idle.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Path;
+use axum::http::{HeaderMap, Request, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use bytes::BytesMut;
+use futures_util::{FutureExt, StreamExt, stream};
+use hyper::client::conn::http1;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
+use tls::Stream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, join};
+use tokio::task::JoinSet;
+use tokio::time;
+use tonic::codegen::{Service, StdError};
+use tonic::metadata::MetadataMap;
+use urls::Target;
+
+use crate::link::{
+    Openings, PeerLink, Peers, TEST_INTERVAL, TEST_TIMEOUT, WINDOW_BYTES, admit, connector,
+    introduced,
+};
+
+const PATH: &str = "/etcdd/tunnel";
+
+/// The buffer for each direction. A larger one saves few system calls.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// The most tunnels that a member serves. Each peer needs five.
+const TUNNELS_MAX: usize = 512;
+
+/// Removes an opening that the peer has not claimed.
+struct Opening<'a>(&'a Openings, String);
+
+impl Drop for Opening<'_> {
+    fn drop(&mut self) {
+        self.0.0.lock().remove(&self.1);
+    }
+}
+
+/// Opens a tunnel to the peer at its current URL.
+pub(crate) async fn open(line: &PeerLink) -> Result<Box<dyn Stream>, StdError> {
+    // The keys of a hasher are unpredictable.
+    let id: String =
+        [0, 1].map(|half| format!("{:016x}", RandomState::new().hash_one(half))).concat();
+    let (sent, to_send) = duplex(BUFFER_BYTES);
+    let opening = Opening(&line.local.dialer.openings, id);
+    opening.0.0.lock().insert(opening.1.clone(), to_send);
+    let url = line.url().ok_or("the peer has no URL")?;
+    let received = fetch(line, url, &format!("{PATH}/{}", opening.1)).await?;
+    Ok(Box::new(join(received, sent)))
+}
+
+/// Serves the paths of tunnels, and `inner` within each. They end with the router's last clone.
+pub(crate) fn router(peers: Arc<Peers>, inner: Router) -> Router {
+    let (tunnels, local) = (Arc::new(Mutex::new(JoinSet::new())), Arc::clone(peers.local()));
+    let accept = move |Path(id): Path<String>, headers: HeaderMap| async move {
+        let received = call_back(&peers, &id, headers).await?;
+        let mut tunnels = tunnels.lock();
+        // A `JoinSet` stores the results of ended tasks until they are taken.
+        while tunnels.try_join_next().is_some() {}
+        if tunnels.len() >= TUNNELS_MAX {
+            return Err((StatusCode::TOO_MANY_REQUESTS, "too many tunnels".to_owned()));
+        }
+        let (sent, to_send) = duplex(BUFFER_BYTES);
+        tunnels.spawn(serve(Box::new(join(received, sent)), inner));
+        Ok(endless(to_send))
+    };
+    let give = move |Path(id): Path<String>| async move {
+        local.dialer.openings.0.lock().remove(&id).map(endless).ok_or(StatusCode::NOT_FOUND)
+    };
+    Router::new()
+        .route(&format!("{PATH}/{{id}}"), get(accept))
+        .route(&format!("{PATH}/{{id}}/back"), get(give))
+}
+
+/// Admits a dialer, and asks it for its bytes.
+async fn call_back(
+    peers: &Peers,
+    id: &str,
+    headers: HeaderMap,
+) -> Result<DuplexStream, (StatusCode, String)> {
+    let refused = |why: &str| (StatusCode::PRECONDITION_FAILED, why.to_owned());
+    if !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(refused("the id is invalid"));
+    }
+    let from = admit(peers, &MetadataMap::from_headers(headers)).map_err(|status| {
+        let is_removed = crate::wire::read_refusal(&status) == Some(links::Refusal::Removed);
+        if is_removed { (StatusCode::GONE, String::new()) } else { refused(status.message()) }
+    })?;
+    let line = peers.get(from).map(|remote| Arc::clone(&remote.line));
+    let line = line.ok_or_else(|| refused("the caller is not known"))?;
+    let mut why = String::new();
+    for url in &line.peer.urls {
+        match fetch(&line, url, &format!("{PATH}/{id}/back")).await {
+            Ok(received) => return Ok(received),
+            Err(error) => why = format!("cannot connect back to {url}: {error}"),
+        }
+    }
+    Err(refused(&why))
+}
+
+async fn serve(socket: Box<dyn Stream>, inner: Router) {
+    let served = http2::Builder::new(TokioExecutor::new())
+        .timer(TokioTimer::new())
+        .keep_alive_interval(TEST_INTERVAL)
+        .keep_alive_timeout(TEST_TIMEOUT)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .serve_connection(TokioIo::new(socket), TowerToHyperService::new(inner));
+    if let Err(error) = served.await {
+        tracing::debug!("error" = %error, "a tunnel has ended");
+    }
+}
+
+/// A response with all bytes of a pipe.
+fn endless(pipe: DuplexStream) -> Response {
+    let chunks = stream::try_unfold(pipe, |mut pipe| async move {
+        let mut chunk = BytesMut::with_capacity(BUFFER_BYTES);
+        Ok::<_, io::Error>((pipe.read_buf(&mut chunk).await? > 0).then(|| (chunk.freeze(), pipe)))
+    });
+    // Some proxies keep the head until the body begins, so it begins with a byte that is skipped.
+    let body = Body::from_stream(stream::iter([Ok("\n".into())]).chain(chunks));
+    ([("x-accel-buffering", "no"), ("cache-control", "no-store")], body).into_response()
+}
+
+/// Requests an [`endless`] response, and returns a pipe with its bytes.
+async fn fetch(line: &PeerLink, url: &str, path: &str) -> Result<DuplexStream, StdError> {
+    let Target { uri, socket } = Target::parse(url, false)?;
+    let uri: Uri = uri.parse()?;
+    let host = uri.authority().ok_or("the peer's URL has no host")?.as_str();
+    let mut request = Request::get(path).header(header::HOST, host).body(Body::empty())?;
+    request.headers_mut().extend(introduced(line, ()).into_parts().0.into_headers());
+    let mut connection = JoinSet::new();
+    let asking = async {
+        let socket = connector(&line.local.dialer.http1, url, socket).call(uri).await?;
+        let (mut sender, running) = http1::handshake(socket).boxed().await?;
+        // Errors of the connection also reach the response.
+        connection.spawn(running);
+        Ok::<_, StdError>(sender.send_request(request).await?)
+    };
+    // The peer connects to this member before it answers.
+    let response = time::timeout(2 * line.local.options.connect_timeout, asking).await??;
+    if response.status() == StatusCode::GONE && !path.ends_with("/back") {
+        line.local.sink.removed(line.peer.id);
+    }
+    if response.status() != StatusCode::OK {
+        let status = response.status();
+        let text = axum::body::to_bytes(Body::new(response.into_body()), 512);
+        let text = time::timeout(TEST_TIMEOUT, text).await?.unwrap_or_default();
+        return Err(format!("{status}: {}", text.escape_ascii()).into());
+    }
+    let (mut received, pipe) = duplex(BUFFER_BYTES);
+    let (mut closed, mut pipe) = tokio::io::split(pipe);
+    // The task ends with the response, or when the other end of the pipe is dropped.
+    tokio::spawn(async move {
+        let (_connection, mut chunks) =
+            (connection, Body::new(response.into_body()).into_data_stream());
+        let copying = async {
+            while let Some(Ok(chunk)) = chunks.next().await
+                && pipe.write_all(&chunk).await.is_ok()
+            {}
+        };
+        tokio::select! {
+            () = copying => {}
+            _ = closed.read_u8() => {}
+        }
+    });
+    time::timeout(TEST_TIMEOUT, received.read_u8()).await??;
+    Ok(received)
+}

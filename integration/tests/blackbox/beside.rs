@@ -1,0 +1,285 @@
+//! etcdd beside etcd, with the entries that careless clients cause, and with members that differ.
+
+use integration::{
+    Cluster, Consistency, Etcdctl, Joining, PATIENCE, Server, Tools, User, eventually,
+};
+use proto::OUT_OF_SERVICE;
+
+use crate::migration::{check_problem, put, put_v2};
+
+/// A message whose first field is a name that is not UTF-8.
+const LATIN_NAME: &[u8] = b"\x0a\x06m\xfcller";
+
+/// Replaces these members of etcd, and lets the first member lead.
+fn replace(cluster: &mut Cluster, positions: &[usize]) {
+    for position in positions {
+        cluster.members[*position].restart_as(Server::under_test());
+    }
+    cluster.make_leader(0);
+}
+
+/// Our `etcdctl` at the first member.
+fn first(cluster: &Cluster) -> Etcdctl {
+    cluster.own_etcdctl().to(&cluster.endpoints()[..1])
+}
+
+fn run_all(etcdctl: &Etcdctl, commands: &str) {
+    for command in commands.split(';') {
+        etcdctl.run(&command.split_whitespace().collect::<Vec<_>>());
+    }
+}
+
+/// Waits until all members serve and have the same state.
+fn wait_until_equal(etcdctl: &Etcdctl) {
+    eventually(PATIENCE, "equal states", || etcdctl.attempt(&["migrate", "status"]));
+}
+
+/// Waits until a member is out of service. Returns the error in its status.
+fn wait_until_out_of_service(cluster: &Cluster, position: usize) -> String {
+    let mut client = cluster.members[position].client();
+    eventually(PATIENCE, "the member is out of service", || {
+        let errors = client.status().map_err(|error| error.to_string())?.errors;
+        errors.into_iter().find(|error| error.starts_with(OUT_OF_SERVICE)).ok_or(String::new())
+    })
+}
+
+/// Makes a history after which the hashes of etcd and of release 0.1.2 differ.
+pub(crate) fn delete_all_and_put_one(etcdctl: &Etcdctl) {
+    run_all(etcdctl, "put a 1; put a 2; put b 1; compact 4 --physical");
+    etcdctl.run_with_input(&["txn"], "\ndel a --from-key\nput a 3\n\n\n");
+}
+
+#[test]
+fn names_that_are_not_utf_8_change_nothing() {
+    let mut cluster = Cluster::start_genuine("3.6", 3, &["--bcrypt-cost=4"]);
+    let mut etcdctl = first(&cluster);
+    run_all(&etcdctl, "user add root:root; auth enable");
+    (cluster.user, etcdctl.flags) = (Some(User("root")), vec!["--user=root:root".to_owned()]);
+    let mut stranger = cluster.members[0].client();
+    let mut send_all = || {
+        for method in ["UserGet", "UserDelete", "UserAdd", "RoleGet", "RoleAdd", "RoleDelete"] {
+            let answer = stranger.send(&format!("/etcdserverpb.Auth/{method}"), LATIN_NAME);
+            assert!(answer.as_ref().is_err_and(|it| it.says("user name is empty")), "{answer:?}");
+        }
+    };
+    // The conversion meets them in the log, and then the members do, under both leaders.
+    send_all();
+    etcdctl.run(&["put", "stored", ""]);
+    replace(&mut cluster, &[1, 2]);
+    send_all();
+    cluster.make_leader(1);
+    send_all();
+    wait_until_equal(&etcdctl);
+}
+
+#[test]
+fn members_that_cannot_apply_an_entry_keep_the_quorum_and_name_their_replacement() {
+    let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
+    replace(&mut cluster, &[1, 2]);
+    cluster.make_leader(1);
+    let (etcdctl, etcd) = (first(&cluster), cluster.members[0].server().clone());
+    let watching = etcdctl.to(&cluster.endpoints()[1..2]).spawn(&["watch", "--prefix", ""]);
+    eventually(PATIENCE, "an event", || {
+        put(&cluster.members[0], "early");
+        watching.lines().first().cloned().ok_or("none")
+    });
+    cluster.make_leader(0);
+    cluster.members[0]
+        .client()
+        .send("/etcdserverpb.Auth/RoleAdd", LATIN_NAME)
+        .expect("etcd adds it");
+    wait_until_out_of_service(&cluster, 2);
+    for restarts in [false, true] {
+        if restarts {
+            cluster.members.iter_mut().for_each(integration::Member::kill);
+            cluster.start_all();
+        }
+        put(&cluster.members[0], "later");
+        let mut client = cluster.members[1].client();
+        let read = client.get("early", Consistency::Serializable);
+        assert!(read.as_ref().is_err_and(|it| it.says(OUT_OF_SERVICE)), "{read:?}");
+        let code = |page| client.page(page).expect("the member answers").0;
+        assert_eq!(["livez", "readyz", "health"].map(code), [200, 503, 503]);
+        eventually(PATIENCE, "etcd leads", || (cluster.leader() == 0).then_some(()).ok_or("no"));
+    }
+    assert!(!watching.lines().iter().any(|line| line == "later"));
+    // Clients with all endpoints go elsewhere.
+    for etcdctl in [cluster.etcdctl("3.7"), cluster.own_etcdctl()] {
+        (0..6).for_each(|_| drop(etcdctl.run(&["put", "any", "member"])));
+    }
+    assert_eq!(etcdctl.output(&["migrate", "status"], "").status.code(), Some(1));
+
+    for position in [1, 2] {
+        let notice = wait_until_out_of_service(&cluster, position);
+        let command = notice.split('`').nth(1).and_then(|text| text.strip_prefix("etcdctl "));
+        let words: Vec<&str> = command.expect("it names a command").split(' ').collect();
+        let bare = Etcdctl { endpoints: Vec::new(), ..etcdctl.clone() };
+        eventually(PATIENCE, "the removal", || bare.attempt(&words));
+        cluster.members[position].wait_for_end();
+    }
+    let added = cluster.add(Joining::AsLearner);
+    cluster.members[added].replace_program(&etcd);
+    cluster.members[added].start();
+}
+
+#[test]
+fn a_deep_v2_key_costs_no_quorum_even_in_a_snapshot() {
+    let mut cluster = Cluster::start_genuine("3.5.1", 3, &["--enable-v2", "--snapshot-count=5"]);
+    replace(&mut cluster, &[1]);
+    let deep = "d/".repeat(100) + "key";
+    assert_eq!(put_v2(&cluster.members[0], &deep).0, 201);
+    wait_until_out_of_service(&cluster, 1);
+    check_problem(&first(&cluster), "more than 60 levels");
+    // etcd keeps 5,000 entries for followers.
+    cluster.members[1].kill();
+    let load = integration::Load::start("load", cluster.endpoints()[..1].to_vec(), 16);
+    load.wait_for_more(5_100);
+    drop(load);
+    cluster.members[1].start();
+    assert!(cluster.members[1].snapshots_applied() > 0);
+    cluster.members[2].kill();
+    put(&cluster.members[0], "with the vote of etcdd");
+    assert!(wait_until_out_of_service(&cluster, 1).contains("too deep"));
+}
+
+#[test]
+fn a_reversed_range_is_decided_as_by_etcd() {
+    let mut cluster = Cluster::start_genuine("3.7", 2, &["--bcrypt-cost=4"]);
+    replace(&mut cluster, &[1]);
+    let mut root = first(&cluster);
+    run_all(&root, "user add root:root; user add u:u; role add r; user grant-role u r");
+    for prefix in ["/a/", "/b/", "/c/"] {
+        root.run(&["role", "grant-permission", "r", "--prefix", "readwrite", prefix]);
+    }
+    root.run(&["auth", "enable"]);
+    let user = Etcdctl { flags: vec!["--user=u:u".to_owned()], ..root.clone() };
+    let txn =
+        |end| user.attempt_with_input(&["txn"], &format!("\ndel /c/old {end}\nput /c/x 1\n\n\n"));
+    assert!(txn("/a/old").is_err_and(|error| error.contains("permission denied")));
+    assert!(txn("/b/old").is_ok());
+    root.flags.push("--user=root:root".to_owned());
+    wait_until_equal(&root);
+}
+
+#[test]
+fn the_cluster_s_version_follows_an_upgrade_of_etcd() {
+    let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
+    replace(&mut cluster, &[2]);
+    let newer = Server::at(Tools::installed().etcd("3.7"));
+    cluster.members[..2].iter_mut().for_each(|member| member.restart_as(&newer));
+    cluster.members[2].wait_for_log(&["the cluster is open for etcd", "3.7"]);
+    let etcdctl = first(&cluster);
+    run_all(&etcdctl, "put a 1; put a 2; compact 3");
+    let refusal = etcdctl.attempt_with_input(&["txn"], "\nget a --rev=2\nput b 1\n\n\n");
+    assert!(refusal.is_err_and(|error| error.contains("compacted")));
+    wait_until_equal(&etcdctl);
+}
+
+#[test]
+fn an_old_doubt_raises_no_alarm_in_a_learner() {
+    let mut cluster = Cluster::start_genuine("3.6", 1, &[]);
+    let etcdctl = first(&cluster);
+    etcdctl.run(&["role", "add", "r"]);
+    for key in 0..12 {
+        etcdctl.run(&["role", "grant-permission", "r", "readwrite", &format!("k{key}")]);
+    }
+    run_all(&etcdctl, "role grant-permission r readwrite k z; role grant-permission r readwrite k");
+    run_all(&etcdctl, "role grant-permission r read k; role delete r");
+    let learner = cluster.add(Joining::AsLearner);
+    cluster.members[learner].replace_program(Server::under_test());
+    cluster.members[learner].start();
+    cluster.members[learner].wait_for_log(&["initial corruption checking passed"]);
+    assert_eq!(etcdctl.run(&["alarm", "list"]), "");
+    put(&cluster.members[0], "later");
+}
+
+#[test]
+fn members_with_other_roles_prevent_the_end_of_a_migration() {
+    let mut cluster = Cluster::start_genuine("3.5.1", 3, &[]);
+    replace(&mut cluster, &[2]);
+    let etcdctl = first(&cluster);
+    // Only etcd 3.5.1 grants a reversed range.
+    run_all(&etcdctl, "role add r; role grant-permission r readwrite z a");
+    replace(&mut cluster, &[1, 0]);
+    let named = format!("({}) differs from other members in its users", cluster.members[2].name);
+    let status = etcdctl.output(&["migrate", "status"], "");
+    assert!(!status.status.success() && String::from_utf8_lossy(&status.stdout).contains(&named));
+    etcdctl.wait_for_refusal(&["migrate", "finish"], &named);
+}
+
+/// etcd 3.6 makes the writes of a failed transaction on all members but the one that was called.
+#[test]
+fn a_member_of_etcd_that_lacks_a_write_is_named_and_harms_no_etcdd() {
+    let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
+    let etcdctl = first(&cluster);
+    run_all(&etcdctl, "put a 1; put a 2; compact 3");
+    assert!(etcdctl.attempt_with_input(&["txn"], "\nget a --rev=2\nput b 1\n\n\n").is_err());
+    let named = format!("({}) differs from other members in its revision", cluster.members[0].name);
+    check_problem(&etcdctl, &named);
+    let status = etcdctl.output(&["migrate", "status"], "");
+    assert!(!status.status.success() && String::from_utf8_lossy(&status.stdout).contains(&named));
+
+    put(&cluster.members[1], "stored");
+    cluster.members[2].restart_as(Server::under_test());
+    cluster.members[2].wait_for_log(&["found data inconsistency with peers"]);
+    put(&cluster.members[2], "it serves");
+    assert_eq!(etcdctl.run(&["alarm", "list"]), "");
+}
+
+/// etcd 3.5.1 checks no permissions in a nested transaction.
+#[test]
+fn a_minority_that_differs_leaves_service_instead_of_stopping_the_cluster() {
+    let mut cluster = Cluster::start_genuine("3.5.1", 3, &["--bcrypt-cost=4"]);
+    let mut etcdctl = first(&cluster);
+    run_all(&etcdctl, "user add root:root; user add u:u; auth enable");
+    (cluster.user, etcdctl.flags) = (Some(User("root")), vec!["--user=root:root".to_owned()]);
+    etcdctl.run(&["put", "stored", ""]);
+    cluster.members[2].add_flag("--unsafe-allow-outdated-etcd".to_owned());
+    replace(&mut cluster, &[2]);
+    let nested_put = b"\x12\x09\x22\x07\x12\x05\x12\x03\x0a\x01k";
+    let mut user = cluster.members[0].client().with_user(Some(User("u")));
+    user.send("/etcdserverpb.KV/Txn", nested_put).expect("etcd applies it");
+    assert!(wait_until_out_of_service(&cluster, 2).contains("its data differs"));
+    etcdctl.run(&["put", "later", ""]);
+}
+
+#[test]
+fn the_hash_is_etcd_s_after_all_keys_were_deleted_and_one_put_again() {
+    let mut cluster = Cluster::start_genuine("3.7", 2, &[]);
+    replace(&mut cluster, &[1]);
+    let etcdctl = first(&cluster);
+    delete_all_and_put_one(&etcdctl);
+    wait_until_equal(&etcdctl);
+    let file = cluster.path().join("snapshot.db");
+    let file = file.to_str().expect("the path is text");
+    etcdctl.run(&["snapshot", "save", file]);
+    let mut etcdutl = std::process::Command::new(Server::under_test().beside("etcdutl"));
+    let of_file = integration::succeed(etcdutl.args(["hashkv", file]));
+    let of_etcd = etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].to_string();
+    assert!(of_file.starts_with(&format!("{of_etcd},")), "{of_file} is not {of_etcd}");
+}
+
+#[test]
+fn a_cluster_is_reopened_for_the_version_from_which_it_came() {
+    let mut cluster = Cluster::start_genuine("3.6", 2, &[]);
+    replace(&mut cluster, &[1, 0]);
+    let etcdctl = first(&cluster);
+    eventually(PATIENCE, "the end of the migration", || etcdctl.attempt(&["migrate", "finish"]));
+    assert!(etcdctl.run(&["upgrade", "status"]).ends_with("next: nothing\n"));
+    assert_eq!(etcdctl.run(&["migrate", "reopen"]), "the cluster is open for etcd 3.6\n");
+}
+
+#[test]
+fn the_check_foresees_the_refusal_of_data() {
+    let cluster = Cluster::start_genuine("3.6", 1, &[]);
+    let etcdctl = first(&cluster);
+    etcdctl.run(&["migrate", "check"]);
+    let file = cluster.path().join("snapshot.db");
+    etcdctl.run(&["snapshot", "save", file.to_str().expect("the path is text")]);
+    let mut bumped = Cluster::prepare(cluster.members[0].server(), 1, &[]);
+    let (member, listing) = (&bumped.members[0], bumped.listing());
+    let mut restore = member.restore_command(&member.server().beside("etcdutl"), &file, &listing);
+    integration::succeed(restore.args(["--bump-revision=1000", "--mark-compacted"]));
+    bumped.start_all();
+    check_problem(&first(&bumped), "bump-revision");
+}

@@ -1,0 +1,88 @@
+//! Slow and broken connections, and the variables with which `psql` finds a database.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::thread;
+
+use harness::until;
+use integration::postgres::{PASSWORD, Postgres, USER};
+use integration::{Cluster, Relay, Server, free_address};
+
+use super::{QUICK, has, metric, put};
+use crate::doctor::members::set_faults;
+
+#[test]
+fn the_others_serve_if_the_peer_url_of_the_leader_stops_answering() {
+    let database = Postgres::start();
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 3, &QUICK);
+    let (inner, member) = (free_address(), &mut cluster.members[0]);
+    member.add_flag(format!("--listen-peer-urls=http://{inner}"));
+    let outer = member.peer_url.trim_start_matches("http://").to_owned();
+    let relay = Relay::gateway_at(&outer, Server::under_test(), &[inner], &[]);
+    cluster.start_all();
+    cluster.make_leader(0);
+    drop(relay);
+    put(&cluster.members[1], "afterwards");
+    assert!(has(&cluster.members[2], "afterwards"));
+}
+
+#[test]
+fn a_slow_database_makes_writes_slow_and_is_named_in_a_warning() {
+    let database = Postgres::start();
+    // The tables exist already, so that the start needs fewer answers.
+    drop(Cluster::start_journaled(&database.url(), 1, &["--journal-cluster=other"]));
+    let url = format!("{}?sslmode=disable", database.url());
+    let mut cluster = Cluster::prepare_journaled(&url, 1, &[]);
+    set_faults(&mut cluster, 0, &["FAULT_SEND_MS=1700"]);
+    cluster.start_all();
+    put(&cluster.members[0], "slow");
+    cluster.members[0].wait_for_log(&["database answers slowly", database.address()]);
+}
+
+#[test]
+fn variables_and_files_count_as_for_psql_and_an_earlier_cluster_is_found() {
+    let database = Postgres::start();
+    for name in [USER, "other"] {
+        database.sql(&format!("create database {name} owner {USER}"));
+    }
+    let url = format!("postgres://{}", database.address());
+    let mut cluster = Cluster::prepare_journaled(&url, 1, &QUICK);
+    let (home, file) =
+        (format!("HOME={}", cluster.path().display()), cluster.path().join(".pgpass"));
+    fs::write(&file, format!("*:*:*:{USER}:{PASSWORD}\r\n")).expect("the folder is writable");
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("it exists");
+    let (member, user) = (&mut cluster.members[0], format!("PGUSER={USER}"));
+    member.run_by(&["env", &home, &user, "PGSSLMODE=require"]);
+    member.fail_to_start(&["refuses this member"]);
+    member.run_by(&["env", &home, &user]);
+    member.start();
+    put(member, "key");
+
+    member.terminate();
+    member.add_flag(format!("--journal={}&keepalives=1&connect_timeout=0", database.socket_url()));
+    member.run_by(&["env", "PGDATABASE=other"]);
+    member.start();
+    assert!(has(member, "key"));
+
+    member.terminate();
+    member.wipe();
+    member.add_flag("--journal-cluster=new".to_owned());
+    member.start();
+    member.terminate();
+    member.run_by(&["env"]);
+    member.fail_to_start(&["has no cluster with this name"]);
+}
+
+#[test]
+fn a_transaction_that_holds_old_rows_appears_in_the_metrics() {
+    let database = Postgres::start();
+    let cluster = Cluster::start_journaled(&database.url(), 1, &QUICK);
+    let holding = "begin isolation level repeatable read; select pg_sleep(600)";
+    thread::scope(|scope| {
+        scope.spawn(|| database.try_sql(holding));
+        until("old rows", || metric(&cluster.members[0], "etcdd_journal_held_transactions") > 5.0);
+        database.sql(
+            "select pg_terminate_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'",
+        );
+    });
+}

@@ -1,0 +1,205 @@
+//! Members behind real proxies, and addresses as people write them.
+
+use std::fs;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::thread;
+
+use harness::installed;
+use integration::{
+    Cluster, Joining, Load, PATIENCE, Process, Relay, Server, Tools, eventually, free_address,
+    succeed,
+};
+
+use crate::migration::put;
+
+#[derive(Clone, Copy)]
+enum Proxy {
+    /// It speaks only HTTP/1.1, and buffers requests.
+    Nginx,
+    /// It accepts HTTP/2, and drops trailers.
+    Haproxy,
+}
+
+/// Lets a member listen at another address, behind a proxy at its peer URL.
+fn hide(cluster: &mut Cluster, position: usize, proxy: Proxy) -> Process {
+    let (inner, file) = (free_address(), cluster.path().join(format!("proxy-{position}")));
+    let member = &mut cluster.members[position];
+    member.add_flag(format!("--listen-peer-urls=http://{inner}"));
+    let (outer, path) = (member.peer_url.trim_start_matches("http://"), file.display());
+    let (program, flags, settings) = match proxy {
+        Proxy::Nginx => {
+            let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+            let folders = folders.map(|name| format!("{name}_temp_path {path}.{name};")).concat();
+            let settings = format!(
+                "daemon off; master_process off; pid {path}.pid; events {{}} http {{ {folders} \
+                 access_log off; server {{ listen {outer}; location / {{ \
+                 proxy_pass http://{inner}; \
+                 proxy_http_version 1.1; proxy_buffering off; }} }} }}"
+            );
+            ("nginx", ["-e", "stderr", "-c"], settings)
+        }
+        Proxy::Haproxy => {
+            let settings = format!("listen peer\nmode http\nbind {outer}\nserver member {inner}\n");
+            ("haproxy", ["-n", "200", "-f"], settings)
+        }
+    };
+    fs::write(&file, settings).expect("the folder is writable");
+    let mut command = Command::new(installed(&format!("proxies/bin/{program}")));
+    Process::spawn(command.args(flags).arg(&file), None)
+}
+
+#[test]
+fn a_cluster_behind_nginx_moves_to_etcdd() {
+    let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd("3.6")), 3, &[]);
+    let _proxies = [0, 1, 2].map(|position| hide(&mut cluster, position, Proxy::Nginx));
+    cluster.start_etcd();
+    let etcdctl = cluster.own_etcdctl();
+    for position in 0..3 {
+        eventually(PATIENCE, "a safe state", || etcdctl.attempt(&["migrate", "status"]));
+        cluster.members[position].restart_as(Server::under_test());
+        put(&cluster.members[position], "key");
+    }
+    eventually(PATIENCE, "the end of the migration", || etcdctl.attempt(&["migrate", "finish"]));
+    cluster.members[2].wait_for_log(&["using HTTP/1.1"]);
+    cluster.wait_for_same_hashes();
+}
+
+#[test]
+fn lanes_calls_snapshots_and_joining_pass_proxies() {
+    for proxy in [Proxy::Nginx, Proxy::Haproxy] {
+        let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
+        let mut cluster = Cluster::prepare(Server::under_test(), 2, &flags);
+        let _proxies = [0, 1].map(|position| hide(&mut cluster, position, proxy));
+        cluster.start_all();
+        let load = Load::start("load", cluster.endpoints(), 2);
+        load.wait_for_more(100);
+        // The snapshot exceeds nginx's limit for the body of a request.
+        for key in ["a", "b", "c"] {
+            cluster.own_etcdctl().run_with_input(&["put", key], &key.repeat(1 << 20));
+        }
+        // A restart trims the log.
+        cluster.members.iter_mut().for_each(integration::Member::restart);
+        let joiner = cluster.add(Joining::AsLearner);
+        let _proxy = hide(&mut cluster, joiner, proxy);
+        cluster.members[joiner].start();
+        cluster.promote(joiner);
+        cluster.kill_leader();
+        load.wait_for_more(100);
+        let ledger = load.finish();
+        let read = integration::Consistency::Linearizable;
+        ledger.check("load", &mut integration::Client::new(cluster.running_endpoints()), read);
+        assert!(cluster.members[joiner].log_tail(usize::MAX).contains("applied snapshot"));
+    }
+}
+
+#[test]
+fn connections_stay_until_the_updated_peer_urls_answer() {
+    for beside_etcd in [false, true] {
+        let mut cluster =
+            if beside_etcd { Cluster::start_genuine("3.6", 3, &[]) } else { Cluster::start(3) };
+        for member in cluster.members.iter_mut().skip(1).filter(|_| beside_etcd) {
+            member.restart_as(Server::under_test());
+        }
+        let etcdctl = cluster.own_etcdctl();
+        for position in 0..3 {
+            let (id, url) = (
+                format!("{:x}", cluster.member_id(position)),
+                format!("http://{}", free_address()),
+            );
+            etcdctl.run(&["member", "update", &id, "--peer-urls", &url]);
+            cluster.members[position].peer_url = url;
+        }
+        cluster.members.iter().for_each(|member| put(member, "before the restarts"));
+        for member in &mut cluster.members {
+            member.terminate();
+            member.spawn();
+        }
+        cluster.members.iter().for_each(|member| put(member, "after the restarts"));
+    }
+}
+
+/// A member at `localhost`, and its port.
+fn local_member() -> (Cluster, u16) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let port = listener.local_addr().expect("it is bound").port();
+    drop(listener);
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    cluster.members[0].client_url = format!("http://127.0.0.1:{port}");
+    cluster.start_all();
+    (cluster, port)
+}
+
+#[test]
+fn a_port_alone_is_on_this_machine_and_flags_may_precede_start() {
+    let (cluster, port) = local_member();
+    let endpoints = [format!(":{port}")];
+    cluster.own_etcdctl().to(&endpoints).run(&["put", "a", "1"]);
+    let proxy = Relay::proxy(Server::under_test(), &endpoints, &[]);
+    eventually(PATIENCE, "a put through the proxy", || proxy.client().put("a", "2"));
+    for command in ["gateway", "grpc-proxy"] {
+        let (address, mut relay) = (free_address(), Command::new(&Server::under_test().path));
+        relay.args([command, "--endpoints", &endpoints[0], "start", "--listen-addr", &address]);
+        let _relay = Process::spawn(&mut relay, None);
+        let mut client = integration::Client::new(vec![format!("http://{address}")]);
+        eventually(PATIENCE, command, || client.put("a", "3"));
+    }
+}
+
+#[test]
+fn etcdctl_obeys_https_proxy_and_no_proxy() {
+    let (cluster, port) = local_member();
+    let listener = TcpListener::bind(free_address()).expect("the address is free");
+    let proxy = format!("http://user:secret@{}", listener.local_addr().expect("it is bound"));
+    let connecting = thread::spawn(move || -> io::Result<String> {
+        let (mut client, mut head) = (BufReader::new(listener.accept()?.0), String::new());
+        while client.read_line(&mut head)? > 2 {}
+        client.get_mut().write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
+        let member = TcpStream::connect(("127.0.0.1", port))?;
+        let (mut answers, mut back) = (member.try_clone()?, client.get_ref().try_clone()?);
+        thread::spawn(move || io::copy(&mut answers, &mut back));
+        // The client may reset the connection when it has its answer.
+        drop(io::copy(&mut client, &mut &member));
+        Ok(head)
+    });
+    let put = |endpoint: &str, exceptions: &str| {
+        let mut command = Command::new(cluster.own_etcdctl().path);
+        command.env("HTTPS_PROXY", &proxy).env("NO_PROXY", exceptions);
+        succeed(command.args(["--endpoints", endpoint, "put", "a", "1"]));
+    };
+    put("member.invalid:2379", "other.invalid");
+    let head = connecting.join().expect("it does not panic").expect("the proxy works");
+    assert!(head.starts_with("CONNECT member.invalid:2379 ") && head.contains("dXNlcjpzZWNyZXQ="));
+    // The proxy is gone. This address reaches the machine itself, and is no loopback address.
+    put(&format!("0.0.0.0:{port}"), "0.0.0.0");
+}
+
+#[test]
+fn the_v2_api_accepts_unescaped_characters_as_etcd_does() {
+    let answers = |cluster: Cluster| {
+        let mut socket =
+            TcpStream::connect(cluster.members[0].client_url.trim_start_matches("http://"))
+                .expect("the member listens");
+        for (query, connection) in
+            [(r#"value={"a":1}"#, "keep-alive"), (r#"prevValue={"a":1}&value=<none>#"#, "close")]
+        {
+            let request = format!(
+                "PUT /v2/keys/a?{query} HTTP/1.1\r\nHost: a\r\nConnection: {connection}\r\n\r\n"
+            );
+            socket.write_all(request.as_bytes()).expect("the member reads");
+        }
+        let mut text = String::new();
+        socket.read_to_string(&mut text).expect("the member answers");
+        let values = text
+            .split(r#""value":"#)
+            .skip(1)
+            .filter_map(|rest| rest.split_once(r#","modifiedIndex"#));
+        values.map(|(value, _)| value.to_owned()).collect::<Vec<_>>()
+    };
+    let ours = answers(Cluster::start_with(1, &["--enable-v2"]));
+    assert_eq!(
+        (ours.len(), ours),
+        (3, answers(Cluster::start_genuine("3.4.23", 1, &["--enable-v2"])))
+    );
+}

@@ -1,0 +1,42 @@
+//! The way from kine that docs/journal.md describes.
+
+use std::process::Command;
+
+use harness::installed;
+use integration::postgres::Postgres;
+use integration::{Cluster, Etcdctl, PATIENCE, Process, Server, free_address, succeed};
+
+#[test]
+fn keys_and_leases_move_from_kine_and_the_revision_does_not_fall() {
+    let (database, address) = (Postgres::start(), free_address());
+    let mut command = Command::new(installed("kine-0.17.8/kine"));
+    command.arg(format!("--endpoint={}?sslmode=disable", database.url()));
+    command.args(["--metrics-bind-address=0", "--listen-address", &address]);
+    let server = Process::spawn(&mut command, None);
+    server.wait_for_line("Kine available at", PATIENCE).expect("kine starts");
+    let interim = Cluster::start(1);
+    let kine: Etcdctl = interim.own_etcdctl().to(&[format!("http://{address}")]);
+    // kine accepts only the transactions of Kubernetes. The lease has a TTL of 0x258 seconds.
+    for put in ["/registry/a 1", "/registry/b 2 --lease=258", "other 3"] {
+        let key = put.split(' ').next().unwrap_or_default();
+        kine.run_with_input(&["txn"], &format!("mod(\"{key}\") = \"0\"\n\nput {put}\n\n\n"));
+    }
+    let path = |name: &str| interim.path().join(name).display().to_string();
+    let revision = kine.json(&["get", "other"])["header"]["revision"].as_i64().expect("a number");
+
+    kine.run(&["export", "-o", &path("keys")]);
+    interim.own_etcdctl().run(&["import", &path("keys")]);
+    interim.own_etcdctl().run(&["snapshot", "save", &path("snapshot")]);
+    let mut restore = Command::new(Server::under_test().beside("etcdutl"));
+    restore.args(["snapshot", "restore", &path("snapshot"), "--mark-compacted"]);
+    restore.args(["--journal", &database.url(), "--journal-cluster=moved"]);
+    succeed(restore.arg(format!("--bump-revision={revision}")));
+
+    let cluster = Cluster::start_journaled(&database.url(), 1, &["--journal-cluster=moved"]);
+    let etcdctl = cluster.own_etcdctl();
+    let exported = etcdctl.run(&["export"]);
+    for line in [r#""/registry/a""#, r#""ttl":600"#, r#""other""#] {
+        assert!(exported.contains(line), "{exported}");
+    }
+    assert!(etcdctl.json(&["get", "other"])["header"]["revision"].as_i64() > Some(revision));
+}
