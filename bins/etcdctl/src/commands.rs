@@ -30,9 +30,17 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use crate::failure::Failure;
+
 /// An argument as the name of a file.
 fn path(argument: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(argument))
+}
+
+/// The name of a user or a role. With replaced characters, it could be that of another one.
+fn exact_name(argument: &[u8]) -> Result<&str, Failure> {
+    str::from_utf8(argument)
+        .map_err(|_| Failure::arguments(format!("{} is not UTF-8", go::quote(argument))))
 }
 
 /// An argument as text, for arguments that are names or numbers. Keys and values are bytes.

@@ -157,3 +157,14 @@ fn files_keep_their_owner_if_root_defragments() {
     );
     assert_eq!(succeed(Command::new("find").arg(directory).args(["-uid", "0"])), "");
 }
+
+#[test]
+fn a_name_that_is_not_utf_8_deletes_no_other_user() {
+    let cluster = Cluster::start(1);
+    let etcdctl = cluster.own_etcdctl();
+    eventually(PATIENCE, "a user", || etcdctl.attempt(&["user", "add", "m\u{fffd}ller:secret"]));
+    let line = format!(r"etcdctl --endpoints={} user delete $'m\xfcller'", etcdctl.endpoints[0]);
+    let output = harness::output(&mut crate::doctor::shell(&line), "", PATIENCE);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is not UTF-8"), "{output:?}");
+    assert_eq!(etcdctl.run(&["user", "list"]).lines().count(), 1);
+}

@@ -59,7 +59,9 @@ fn run(release: &str, seed: u64, steps: usize) {
         etcdctl.run(&["user", "add", &format!("{user}:{user}")]);
         etcdctl.run(&["role", "add", user]);
     }
-    for (user, role) in [("ann", "ann"), ("bob", "ann"), ("bob", "bob"), ("cy", "cy")] {
+    for (user, role) in
+        [("ann", "ann"), ("bob", "ann"), ("bob", "bob"), ("cy", "cy"), ("root", "root")]
+    {
         etcdctl.run(&["user", "grant-role", user, role]);
     }
     etcdctl.run(&["auth", "enable"]);

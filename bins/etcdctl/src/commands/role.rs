@@ -3,7 +3,7 @@
 use client::{Access, Keys, prefix_end};
 
 use crate::call::Call;
-use crate::commands::text;
+use crate::commands::{exact_name, text};
 use crate::failure::Failure;
 use crate::flags::{Flag, FlagType, Parsed};
 use crate::print::{self, Answer};
@@ -44,13 +44,13 @@ pub(crate) fn grant_permission(call: &Call) -> Result<(), Failure> {
              argument",
         ));
     };
-    let (role, access) = (text(role), text(access));
+    let (role, access) = (exact_name(role)?, text(access));
     let Some(access) = Access::from_str_name(&access.to_ascii_uppercase()) else {
         return Err(Failure::arguments(format!("invalid permission type: {access}")));
     };
     let (key, end) = interval(&call.flags, key, more.first())?;
     let keys = Keys::range(key, end);
-    let response = call.answer(call.client()?.role_grant_permission(&role, access, keys))?;
+    let response = call.answer(call.client()?.role_grant_permission(role, access, keys))?;
     call.show(Answer::Changed(response.header, format!("Role {role} updated").as_bytes()))
 }
 
@@ -60,10 +60,10 @@ pub(crate) fn revoke_permission(call: &Call) -> Result<(), Failure> {
             "role revoke-permission command requires role name and key [endkey] as its argument",
         ));
     };
-    let role = text(role);
+    let role = exact_name(role)?;
     let (key, end) = interval(&call.flags, given, more.first())?;
     let keys = Keys::range(key, end.clone());
-    let response = call.answer(call.client()?.role_revoke_permission(&role, keys))?;
+    let response = call.answer(call.client()?.role_revoke_permission(role, keys))?;
     let what = if end.is_empty() { "key" } else { "range" };
     let line = [
         format!("Permission of {what} ").as_bytes(),
@@ -78,7 +78,7 @@ pub(crate) fn revoke_permission(call: &Call) -> Result<(), Failure> {
 fn name(call: &Call, command: &str) -> Result<String, Failure> {
     let [name] =
         call.exactly(&format!("role {command} command requires role name as its argument"))?;
-    Ok(text(name).into_owned())
+    Ok(exact_name(name)?.to_owned())
 }
 
 /// The first key and the end of a permission's interval. A permission for one key has no end.

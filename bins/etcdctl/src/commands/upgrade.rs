@@ -1,6 +1,6 @@
 //! The commands of `upgrade`. etcd's `etcdctl` does not have them.
 
-use client::{Code, Error};
+use client::{Client, Code, Error};
 use cmdline::table;
 use proto::upgradepb::{MemberRelease, StatusResponse};
 use serde_json::{Value, json};
@@ -29,14 +29,14 @@ pub(crate) static COMMANDS: [Command; 2] = [
 
 fn status(call: &Call) -> Result<(), Failure> {
     let format = prepare(call)?;
-    let status = outcome(call, call.client()?.with_timeout(timeout(call)?).upgrade_status())?;
+    let status = outcome(call, async |client| client.upgrade_status().await)?;
     let text = if format == Format::Json { as_json(&status) } else { as_text(&status) };
     write_out(format!("{text}\n").as_bytes())
 }
 
 fn finish(call: &Call) -> Result<(), Failure> {
     let format = prepare(call)?;
-    let level = outcome(call, call.client()?.with_timeout(timeout(call)?).upgrade_finish())?.level;
+    let level = outcome(call, async |client| client.upgrade_finish().await)?.level;
     let text = match format {
         Format::Json => json!({ "level": level }).to_string(),
         _ => format!("the cluster uses command level {level}"),
@@ -58,13 +58,24 @@ fn timeout(call: &Call) -> Result<Option<std::time::Duration>, Failure> {
     Ok(Some(settings.command_timeout * if settings.is_command_timeout_set { 1 } else { 4 }))
 }
 
-fn outcome<T>(call: &Call, work: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
-    call.wait(work)?.map_err(|error| match error {
-        Error::Refused { code: Code::Unimplemented, .. } => Failure::feature(
-            "this endpoint runs etcd, or etcdd 0.1.2 or earlier; use one that is upgraded",
-        ),
-        error => no_answer(error),
-    })
+/// Makes a call. If the member that answers lacks it, each endpoint is tried by itself.
+fn outcome<T>(call: &Call, work: impl AsyncFn(Client) -> Result<T, Error>) -> Result<T, Failure> {
+    match call.wait(work(call.client()?.with_timeout(timeout(call)?)))? {
+        Err(Error::Refused { code: Code::Unimplemented, .. }) => {}
+        answer => return answer.map_err(no_answer),
+    }
+    let mut why = "no endpoint runs etcdd 0.1.3 or later; use one that is upgraded".to_owned();
+    for endpoint in &call.settings()?.endpoints {
+        let client = call.idle_client_at(endpoint)?.with_timeout(timeout(call)?);
+        match call.wait(work(client))? {
+            Err(Error::Refused { code: Code::Unimplemented, .. }) => {}
+            Err(error @ (Error::Connect { .. } | Error::Deadline { .. })) => {
+                why += &format!("; {endpoint}: {error}");
+            }
+            answer => return answer.map_err(no_answer),
+        }
+    }
+    Err(Failure::feature(why))
 }
 
 fn as_text(status: &StatusResponse) -> String {

@@ -1,7 +1,7 @@
 //! `user`: adds, changes, lists and deletes users.
 
 use crate::call::Call;
-use crate::commands::text;
+use crate::commands::exact_name;
 use crate::failure::{Exit, Failure, write_out};
 use crate::flags::{Flag, FlagType};
 use crate::password;
@@ -71,8 +71,8 @@ pub(crate) fn passwd(call: &Call) -> Result<(), Failure> {
 pub(crate) fn grant_role(call: &Call) -> Result<(), Failure> {
     let [user, role] =
         call.exactly("user grant command requires user name and role name as its argument")?;
-    let (user, role) = (text(user), text(role));
-    let response = call.answer(call.client()?.user_grant_role(&user, &role))?;
+    let (user, role) = (exact_name(user)?, exact_name(role)?);
+    let response = call.answer(call.client()?.user_grant_role(user, role))?;
     let line = format!("Role {role} is granted to user {user}");
     call.show(Answer::Changed(response.header, line.as_bytes()))
 }
@@ -80,8 +80,8 @@ pub(crate) fn grant_role(call: &Call) -> Result<(), Failure> {
 pub(crate) fn revoke_role(call: &Call) -> Result<(), Failure> {
     let [user, role] =
         call.exactly("user revoke-role requires user name and role name as its argument")?;
-    let (user, role) = (text(user), text(role));
-    let response = call.answer(call.client()?.user_revoke_role(&user, &role))?;
+    let (user, role) = (exact_name(user)?, exact_name(role)?);
+    let response = call.answer(call.client()?.user_revoke_role(user, role))?;
     let line = format!("Role {role} is revoked from user {user}");
     call.show(Answer::Changed(response.header, line.as_bytes()))
 }
@@ -90,7 +90,7 @@ pub(crate) fn revoke_role(call: &Call) -> Result<(), Failure> {
 fn name(call: &Call, command: &str) -> Result<String, Failure> {
     let [name] =
         call.exactly(&format!("user {command} command requires user name as its argument"))?;
-    Ok(text(name).into_owned())
+    Ok(exact_name(name)?.to_owned())
 }
 
 /// The name and the password of a new user. There is no password if the user can only log in with a

@@ -5,6 +5,7 @@ use std::env;
 const ENDPOINTS: &str = "--endpoints=";
 
 /// The flag that makes a command act on the cluster at these endpoints.
+#[cfg(feature = "migrate")]
 pub(crate) fn endpoints_flag(endpoints: &[String]) -> String {
     format!("{ENDPOINTS}{}", endpoints.join(","))
 }

@@ -38,14 +38,11 @@ impl World {
                 self.propose(by, Command { alarm, ..Command::default() }, None)?;
             }
         }
+        if self.level_at(by) < Level::NEWEST && (self.parameters.mixed || !self.injects_faults) {
+            self.finish_upgrade(by)?;
+        }
         if self.injects_faults {
-            if !self.parameters.mixed {
-                return Ok(());
-            }
-            if self.level_at(by) < Level::NEWEST {
-                self.finish_upgrade(by)?;
-            }
-            return self.use_level(by);
+            return if self.parameters.mixed { self.use_level(by) } else { Ok(()) };
         }
         running.retain(|id| self.awaits_downgrade(*id));
         running.into_iter().try_for_each(|id| self.downgrade(id).map(drop))
@@ -80,14 +77,17 @@ impl World {
             return None;
         }
         let lowest_version = members().map(|member| member.program.version).min();
-        let lowest_level = members().map(|member| member.program.level).min();
+        // An operator can finish an upgrade only when all members run the same program.
+        let levels = || members().map(|member| member.program.level);
+        let due_level = levels().min().filter(|lowest| levels().all(|level| level == *lowest));
         let is_behind = |id: NodeId| self.applied(id) != Some(state.applied.index);
         if state.members.current.values().any(|member| member.name.is_empty()) {
             Some("publish a name")
         } else if state.downgrade.is_some() {
             Some("end the downgrade")
         } else if state.open_version().is_none()
-            && (state.cluster_version, Some(state.level)) != (lowest_version, lowest_level)
+            && (state.cluster_version, state.level)
+                != (lowest_version, due_level.unwrap_or(state.level))
         {
             Some("raise the version and the level")
         } else if checks.learners.is_some() && !state.conf_state.learners.is_empty() {

@@ -31,6 +31,9 @@ pub(super) struct RequestGenerator<'a> {
     /// The users and roles, if the client may change them.
     pub(super) users: Option<&'a Users>,
     pub(super) is_administrator: bool,
+    /// Whether a range may end before its key. The permission for such a range depends on the
+    /// shape of etcd's tree, which the model lacks. Mixed clusters test it.
+    pub(super) reverses: bool,
 }
 
 impl RequestGenerator<'_> {
@@ -209,7 +212,9 @@ impl RequestGenerator<'_> {
             2 => Bytes::from_static(b"\0"),
             _ => self.key(),
         };
-        (self.key(), end)
+        let key = self.key();
+        let is_reversed = end.len() > 1 && end <= key;
+        if is_reversed && !self.reverses { (key, Bytes::new()) } else { (key, end) }
     }
 
     fn lease(&mut self) -> i64 {

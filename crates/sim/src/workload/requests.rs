@@ -43,8 +43,16 @@ impl World {
         let can_change = !is_administrator || self.checks.model.supports_users();
         let changes_users = self.parameters.users && !only_reads && can_change;
         let users = changes_users.then(|| self.checks.model.users());
-        let mut generator =
-            RequestGenerator { random, keys, revision, only_reads, users, is_administrator };
+        let reverses = !self.parameters.users;
+        let mut generator = RequestGenerator {
+            random,
+            keys,
+            revision,
+            only_reads,
+            users,
+            is_administrator,
+            reverses,
+        };
         let wanted = again.unwrap_or_else(|| generator.wants());
         let is_forwarded = self.parameters.failover.renews_at_leader
             && matches!(wanted, ClientRequest::KeepAlive(_));

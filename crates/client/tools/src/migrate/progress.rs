@@ -154,7 +154,7 @@ impl Progress {
             }
         }
         let state = match (&survey.etcdd, &survey.open) {
-            (None, _) => ClusterState::OnlyEtcd,
+            (None, _) => open_version(survey).map_or(ClusterState::OnlyEtcd, ClusterState::Open),
             (Some(_), Some(version)) => ClusterState::Open(version.clone()),
             (Some(_), None) => ClusterState::Closed,
         };
@@ -217,6 +217,13 @@ impl MemberProgress {
         let why = self.hash.as_ref().err()?;
         Some(format!("{} has no hash ({why})", self.called()))
     }
+}
+
+/// The version of the members that run etcd, if a member runs etcdd but is out of service.
+fn open_version(survey: &Survey) -> Option<String> {
+    survey.members.iter().find(|member| member.program == Program::Etcdd)?;
+    let [major, minor, _] = survey.members.iter().filter_map(|one| one.program.release()).min()?;
+    Some(format!("{major}.{minor}"))
 }
 
 #[cfg(test)]

@@ -16,6 +16,9 @@ const ROUNDS_MAX: usize = 3;
 /// So many users or roles are read at once. etcd sends each request through its log.
 const AT_ONCE: usize = 32;
 
+const BAD_NAME: &str = "the name of a user or a role is not UTF-8, and etcdd cannot store it: list \
+    and delete it with the etcdctl of etcd";
+
 /// The users and roles of a member.
 #[derive(PartialEq, Eq)]
 struct Accounts {
@@ -95,6 +98,9 @@ async fn ask_all<'a, T, F: Future<Output = Result<T, Error>>>(
     let answers = join_all(voters.iter().map(|(_, client)| ask(client))).await;
     let named = voters.iter().zip(answers).map(|((Surveyed { listed, .. }, _), answer)| {
         answer.map_err(|why| {
+            if why.to_string().contains("not UTF-8") {
+                return BAD_NAME.to_owned();
+            }
             format!("{} cannot be compared ({why})", called(listed.id, &listed.name))
         })
     });

@@ -154,7 +154,8 @@ fn unstarted(evidence: &Evidence, member: &Member) -> Finding {
 fn out_of_service(member: &Member) -> Option<Finding> {
     let summary = format!("{} is out of service", member.label());
     let finding = Finding::new(Check::MemberOutOfService, Severity::Critical, summary).of([member]);
-    let advice = "keep it running, because it votes; replace it as its status says";
+    let advice = "keep it running, because it votes; when all other voters are up, replace it as \
+                  its status says";
     Some(finding.because([member.out_of_service()?.clone()]).mend(advice, "etcdctl migrate status"))
 }
 
