@@ -54,7 +54,7 @@ fn check(kind: &str, install: &str, remove: &str) {
         shell(&format!("grep -q '^.SS ' /usr/share/man/man1/{name}.1"));
     }
     let complete = "source /usr/share/bash-completion/completions/etcdd-etcdctl
-        COMP_WORDS=(etcdd-etcdctl doct) COMP_CWORD=1
+        COMP_LINE='etcdd-etcdctl doct' COMP_POINT=18
         _etcdd-etcdctl etcdd-etcdctl; echo $COMPREPLY";
     assert_eq!(shell(complete), "doctor");
     shell("sed -i s/=default/=edited/ /etc/etcdd/etcdd.conf");

@@ -68,7 +68,7 @@ fn a_cluster_of_etcdd_is_reopened_and_closed() {
     });
     assert_eq!(opened, b"the cluster is open for etcd 3.5\n");
     shows("cluster: open for etcd 3.5\n");
-    shows("next: run `etcdctl migrate finish`");
+    shows(" migrate finish`; until then");
     assert_eq!(member.out(&["migrate", "finish"]), "the cluster is closed\n");
     shows("cluster: closed\n");
 }

@@ -86,8 +86,8 @@ fn a_restore_into_a_journal_refuses_contradictory_flags_without_showing_the_pass
 fn commands_and_flags_are_completed_in_a_shell() {
     let complete = |words: &str| {
         let script = format!(
-            "source <('{ETCDUTL}' completion bash); COMP_WORDS=(etcdutl {words}); \
-             COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); _etcdutl '{ETCDUTL}'; \
+            "source <('{ETCDUTL}' completion bash); COMP_LINE='etcdutl {words}'; \
+             COMP_POINT=${{#COMP_LINE}}; _etcdutl '{ETCDUTL}'; \
              printf '%s\\n' \"${{COMPREPLY[@]}}\""
         );
         let (code, out, err) = run(Command::new("bash").args(["-c", &script]));
@@ -96,7 +96,7 @@ fn commands_and_flags_are_completed_in_a_shell() {
     };
     assert_eq!(complete("conv"), "convert\n");
     assert_eq!(
-        complete("''"),
+        complete(""),
         "cleanup\ncompletion\nconvert\ndefrag\nhashkv\nhelp\nmigrate\noptions\nsnapshot\nversion\n"
     );
     assert_eq!(complete("convert --data"), "--data-dir\n");
