@@ -111,7 +111,7 @@ async fn a_member_gives_hashes_and_refuses_bad_arguments() {
     assert_eq!(hashed["hash"], own.expect("the revision exists").into_inner().hash);
     let unknown = migrate(&world, Hash, "5 2").await;
     assert_refused(unknown, Code::NotFound, "etcdserver: member not found");
-    for (action, argument) in [(Hash, "5"), (Reopen, ""), (Reopen, "3.99999")] {
+    for (action, argument) in [(Hash, "5"), (Reopen, "x"), (Reopen, "3.99999")] {
         let status = migrate(&world, action, argument).await.expect_err("it is invalid");
         assert_eq!(status.code(), Code::InvalidArgument, "{argument}");
     }
