@@ -38,7 +38,9 @@ impl World {
                 self.propose(by, Command { alarm, ..Command::default() }, None)?;
             }
         }
-        if self.level_at(by) < Level::NEWEST && (self.parameters.mixed || !self.injects_faults) {
+        // A story finishes its upgrades itself.
+        let may_finish = if self.injects_faults { self.parameters.mixed } else { !self.quiet };
+        if may_finish && self.level_at(by) < Level::NEWEST {
             self.finish_upgrade(by)?;
         }
         if self.injects_faults {

@@ -3,12 +3,23 @@
 use std::time::Duration;
 
 use backend::{Backend, Batch, MemBackend};
-use host::{Ending, Error};
+use host::{Ending, Error, Handle, UpgradeAction};
 use proto::etcdserverpb::{DowngradeVersionTestRequest, LeaseGrantRequest};
 use state::{Command, Level, Outcome, Published, TABLES, Version, downgrade_to};
 use units::LeaseId;
 
-use crate::world::{World, until, write};
+use crate::world::{World, until, within, write};
+
+/// Repeats the operator's command until this member has the newest level.
+async fn finish_upgrade(member: &Handle) {
+    let finished = async {
+        while member.published().level < Level::NEWEST {
+            // It fails while members connect or elect a leader.
+            drop(member.upgrade(UpgradeAction::Finish).await);
+        }
+    };
+    within("the end of the upgrade", finished).await;
+}
 
 /// A command that programs without levels do not know.
 fn newest() -> Command {
@@ -33,6 +44,7 @@ async fn new_commands_are_used_once_all_members_know_them() {
     world.stop(older).await;
     world.adjust(|_| {});
     world.start(older);
+    finish_upgrade(world.member(older)).await;
     for (_, member) in world.running() {
         until(member, "a level", |seen: &Published| seen.level == Level::NEWEST).await;
         assert_eq!(member.propose(newest()).await, Ok(Outcome::Done));
@@ -88,7 +100,7 @@ async fn the_id_of_a_missing_lease_is_granted_once_all_members_detach_its_keys()
     world.stop(id).await;
     world.adjust(|_| {});
     world.start(id);
-    until(world.member(id), "a level", |seen| seen.level == Level::NEWEST).await;
+    finish_upgrade(world.member(id)).await;
     world.member(id).propose(grant).await.expect("it is granted");
     assert_eq!(state::read::lease_keys(&world.member(id).published(), LEASE), Ok(Vec::new()));
 }

@@ -17,9 +17,7 @@ use state::{Command, Level, MemberChange, Refusal, Version, downgrade_to};
 use transport::{ETCD_SNAPSHOT, Lane, Sink, Source, UnreadableSnapshot};
 use units::{EntryKind, NodeId};
 
-use crate::world::{
-    World, in_time, local, member, poll, until, until_idle, until_status, within, write,
-};
+use crate::world::{World, in_time, local, member, until, until_idle, until_status, within, write};
 
 const VERSION: Version = Version { major: 3, minor: 5, patch: 0 };
 const ONE: NodeId = NodeId(1);
@@ -248,7 +246,7 @@ async fn forward(world: &World, leader: NodeId, mut command: Command) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_raises_the_alarm_only_beside_an_etcd_that_lacks_its_rule() {
+async fn a_refusal_alone_raises_no_alarm_beside_an_etcd_that_lacks_its_rule() {
     let (world, leader) = reopened(2).await;
     let (handle, peer) = (world.member(leader), world.other_than(leader));
     let alarms = || handle.published().alarms.of(AlarmType::Corrupt);
@@ -264,5 +262,6 @@ async fn a_refusal_raises_the_alarm_only_beside_an_etcd_that_lacks_its_rule() {
     world.programs.etcd.lock().insert(peer, [3, 5, 7]);
     assert_eq!(handle.etcd_without(ApplyRule::GrantedRanges), Some((peer, [3, 5, 7])));
     forward(&world, leader, invalid_grant()).await;
-    assert_eq!(poll("the alarm", || alarms().pop()).await.member_id, leader.0);
+    write(handle, "a", "2").await;
+    assert!(alarms().is_empty() && !handle.is_out_of_service());
 }
