@@ -142,7 +142,7 @@ impl Story {
     /// Starts a cluster, and does not wait for a leader.
     fn begun(parameters: Parameters) -> Self {
         let mut world = World::of(parameters, 0, &Options { story: true, ..Options::of(0) });
-        (world.injects_faults, world.quiet) = (false, true);
+        (world.injects_faults, world.quiet, world.finishes_upgrades) = (false, true, false);
         let mut story = Self(world);
         story.sound(|world| world.begin());
         story

@@ -199,6 +199,8 @@ pub(crate) struct World {
     pub(crate) injects_faults: bool,
     /// Whether clients send no further requests.
     pub(crate) quiet: bool,
+    /// Whether the operator finishes upgrades unasked. A story does that itself.
+    pub(crate) finishes_upgrades: bool,
     pub(crate) log: RunLog,
     trace: Trace,
     pub(crate) events: u64,
@@ -250,6 +252,7 @@ impl World {
             operation: None,
             injects_faults: true,
             quiet: false,
+            finishes_upgrades: true,
             log: RunLog::new(options.story),
             trace: Trace::new(),
             events: 0,

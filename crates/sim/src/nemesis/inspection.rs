@@ -38,8 +38,7 @@ impl World {
                 self.propose(by, Command { alarm, ..Command::default() }, None)?;
             }
         }
-        // A story finishes its upgrades itself.
-        let may_finish = if self.injects_faults { self.parameters.mixed } else { !self.quiet };
+        let may_finish = self.finishes_upgrades && (self.parameters.mixed || !self.injects_faults);
         if may_finish && self.level_at(by) < Level::NEWEST {
             self.finish_upgrade(by)?;
         }
