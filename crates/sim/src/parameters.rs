@@ -347,6 +347,9 @@ impl Parameters {
             if !self.mixed && random.permille(600) {
                 self.kinds.retain(|kind| *kind != FaultKind::Downgrade);
                 self.kinds.extend([FaultKind::Migrate; 3]);
+            } else if self.kinds.contains(&FaultKind::Downgrade) {
+                // A downgrade takes one step to begin, and one for each member.
+                self.kinds.extend([FaultKind::Downgrade; 6]);
             }
         }
         Self { upkeep: Some(upkeep), ..self }
