@@ -134,6 +134,10 @@ pub trait Consensus: Send {
         None
     }
 
+    /// Reports that a peer's process has probably ended, because its URLs refuse connections. Only
+    /// a machine with a journal gets this call.
+    fn peer_is_down(&mut self, _peer: NodeId) {}
+
     /// Reports that the leader's process has probably ended. A follower forgets its leader and
     /// stops ignoring candidates, until the next message of a leader. Returns whether it did.
     ///

@@ -4,6 +4,7 @@
 mod calls;
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::iter;
 use core::time::Duration;
@@ -56,6 +57,9 @@ pub struct Journaled {
     called_at: Time,
     /// Follows from the duration of the last call that has succeeded.
     allowance: Duration,
+    /// The peers that have sent a message since they were last reported as down, and since this
+    /// member last abstained. Only registered ones are kept.
+    running: BTreeSet<NodeId>,
     /// A member that does not lead makes no call before this time.
     paused_until: Time,
     /// The last pause after a fault, or zero if the journal has worked since.
@@ -126,6 +130,7 @@ impl Journaled {
             ticket: RequestTicket(0),
             called_at: now,
             allowance: Duration::ZERO,
+            running: BTreeSet::new(),
             paused_until: now,
             backoff: Duration::ZERO,
             doubt: None,
@@ -270,6 +275,7 @@ impl Journaled {
     /// others need not wait for an election timeout.
     fn reconfigure(&mut self, conf: ConfState) {
         self.is_removed |= self.conf.contains(self.id) && !conf.contains(self.id);
+        self.running.retain(|id| conf.contains(*id));
         self.conf = conf;
         if let Standing::Leading(leader) = &mut self.standing {
             leader.peers.register(self.now, &self.conf);
@@ -306,6 +312,9 @@ impl Consensus for Journaled {
     fn step(&mut self, now: Time, message: Message) {
         self.advance(now);
         let is_from_peer = is_plausible(&message, self.id);
+        if is_from_peer && self.conf.contains(message.from) {
+            self.running.insert(message.from);
+        }
         let Message { from, term, body, .. } = message;
         match (body, term) {
             _ if self.is_stopped() => {}
@@ -427,10 +436,17 @@ impl Consensus for Journaled {
 
     fn handle_timeout(&mut self, now: Time) {
         self.advance(now);
-        if let Standing::Leading(leader) = &mut self.standing
-            && !leader.handle_timeout(self.now)
-        {
+        let Standing::Leading(leader) = &mut self.standing else { return };
+        if !leader.handle_timeout(self.now) {
             self.step_down();
+        } else if leader.peers.are_silent(self.now)
+            && self.conf.voters.iter().filter(|id| self.running.contains(id)).count() > 1
+        {
+            // Together they would serve more clients, and only the journal can tell whether they
+            // still run. If none takes over, this member leads again, and stays.
+            self.step_down();
+            self.running.clear();
+            self.paused_until = self.now + self.timing.abstention;
         }
     }
 
@@ -478,6 +494,10 @@ impl Consensus for Journaled {
 
     fn failover_timing(&self) -> Option<FailoverTiming> {
         Some(FailoverTiming::new(self.timing.heartbeat, self.timing.election))
+    }
+
+    fn peer_is_down(&mut self, peer: NodeId) {
+        self.running.remove(&peer);
     }
 
     /// The follower then reads the head, and acquires a term if that stays unchanged for a few

@@ -95,6 +95,11 @@ impl Peers {
         doubtful.any(|peer| at < peer.answered_at + self.timing.haste)
     }
 
+    /// Whether the leader has heard no peer for so long that it may be cut off.
+    pub(crate) fn are_silent(&self, now: Time) -> bool {
+        self.peers.values().all(|peer| now >= peer.contact_at + self.timing.isolation)
+    }
+
     pub(crate) fn deadline(&self) -> Option<Time> {
         (!self.peers.is_empty()).then_some(self.heartbeat_at)
     }

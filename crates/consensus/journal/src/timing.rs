@@ -31,6 +31,12 @@ pub(crate) struct Timing {
     /// For how long after a follower's last answer the leader writes that often. A report counts
     /// for one election timeout, and `short_patience` is at most another one.
     pub(crate) haste: Duration,
+    /// A leader that hears none of several peers for this long is probably cut off from them. A
+    /// leader that only cannot receive has handed over by then.
+    pub(crate) isolation: Duration,
+    /// For how long that leader then leaves the head unchanged. A follower needs up to two
+    /// election timeouts and two polls to take over.
+    pub(crate) abstention: Duration,
 }
 
 impl Timing {
@@ -55,6 +61,8 @@ impl Timing {
             lone_patience: election / 4 * 3,
             short_patience: heartbeat.saturating_mul(4).min(election),
             haste: election.saturating_mul(2),
+            isolation: election.saturating_mul(4),
+            abstention: election.saturating_mul(3),
         }
     }
 }

@@ -336,6 +336,7 @@ impl Node {
         if self.has_journal() {
             // The journal shows whether the leader is alive, so no quorum of peers is needed.
             self.consensus.unreachable(peer);
+            self.consensus.peer_is_down(peer);
             if self.leadership.leader == Some(peer) {
                 self.consensus.forget_leader(self.now);
             }

@@ -14,6 +14,7 @@ use tokio_postgres::types::Type;
 use units::{ClusterId, Index, NodeId, Term};
 
 use crate::connect::Servers;
+use crate::head_row::{APPEND_AT, HeadRow};
 use crate::rows::{self, ordered};
 use crate::session::{Parameter, Session};
 
@@ -51,6 +52,7 @@ pub struct Postgres {
     /// The session, and the number of its host.
     session: Option<(Session, usize)>,
     runtime: Option<Runtime>,
+    head_row: HeadRow,
     /// When a slow call was last reported.
     reported: Option<Instant>,
 }
@@ -64,7 +66,7 @@ struct Arguments<'a> {
 
 impl Postgres {
     pub(crate) fn new(servers: Arc<Servers>) -> Self {
-        Self { servers, session: None, runtime: None, reported: None }
+        Self { servers, session: None, runtime: None, head_row: HeadRow::default(), reported: None }
     }
 
     /// Runs a call in the session, and connects before that if there is none.
@@ -83,7 +85,7 @@ impl Postgres {
         if result.is_ok() {
             let took = began.elapsed();
             if took > SLOW_CALL && self.reported.is_none_or(|at| at.elapsed() > REPORT_EVERY) {
-                let journal = &self.servers.settings.url;
+                let journal = self.servers.url();
                 tracing::warn!(%journal, ?took, "the journal's database answers slowly");
                 self.reported = Some(Instant::now());
             }
@@ -113,12 +115,16 @@ impl Postgres {
     }
 
     fn write(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Head, Error> {
+        Ok(rows::head(&self.write_row(text, arguments)?)?)
+    }
+
+    fn write_row(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Row, Error> {
         let row = self.query(text, arguments)?.ok_or(Error::Fenced)?;
         // A deposed primary completes no write, but would fence each checkpoint without a fault.
         if let Some((_, host)) = &self.session {
             self.servers.prefer(*host);
         }
-        Ok(rows::head(&row)?)
+        Ok(row)
     }
 
     /// Makes the space of deleted rows usable. Autovacuum would come only after further
@@ -161,7 +167,19 @@ impl Journal for Postgres {
         let data = batch.encode(fence.term);
         let indexes = [batch.after.0, batch.commit.0, batch.last().0];
         let arguments = Arguments::fence(fence)?.ordered(&indexes)?.data(data.as_deref());
-        self.write(APPEND, &arguments)
+        if !self.head_row.begin_append() {
+            return self.write(APPEND, &arguments);
+        }
+        let place = self.head_row.place();
+        let row = match self.write_row(APPEND_AT, &arguments.at(place.unwrap_or_default())) {
+            // Another connection may have written the row, for a checkpoint or a trim.
+            Err(Error::Fenced) if place.is_some() => {
+                self.write_row(APPEND_AT, &arguments.at([None; 2]))
+            }
+            written => written,
+        }?;
+        self.head_row.written(&row)?;
+        Ok(rows::head(&row)?)
     }
 
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
@@ -257,6 +275,10 @@ impl<'a> Arguments<'a> {
             return Ok(self);
         };
         self.id(id.0).ordered(&[position.term.0, position.index.0, u64::from(pieces), bytes])
+    }
+
+    fn at(&self, place: [Option<i64>; 2]) -> Self {
+        Self { numbers: [&self.numbers[..], &place].concat(), data: self.data.clone() }
     }
 
     fn data(mut self, data: Option<&'a [u8]>) -> Self {

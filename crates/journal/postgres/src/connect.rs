@@ -13,7 +13,7 @@ use crate::secure::Encryption;
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::socket::Socket;
-use crate::url::Host;
+use crate::url::{Host, Url};
 use crate::{fault, schema};
 
 /// A login and its probe have fewer round trips. Each of them may take the timeout.
@@ -41,6 +41,12 @@ impl Servers {
         let (mut session, version, host) = self.open_any(self.chosen().await?).await?;
         schema::migrate(&mut session, version).await?;
         Ok((session, host))
+    }
+
+    /// The URL that connections use, as far as that is known.
+    pub(crate) fn url(&self) -> &Url {
+        let former = self.former.as_ref().filter(|_| self.uses_former.get() == Some(&true));
+        &former.unwrap_or(&self.settings).url
     }
 
     /// The former settings if they lead to the cluster, and otherwise the present ones.

@@ -43,7 +43,7 @@ impl Database {
 
 impl fmt::Display for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0.settings.url)
+        write!(f, "{}", self.0.url())
     }
 }
 

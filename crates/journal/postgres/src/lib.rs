@@ -30,6 +30,7 @@ mod calls;
 mod connect;
 mod database;
 mod fault;
+mod head_row;
 mod password;
 mod rows;
 mod schema;

@@ -179,6 +179,10 @@ impl Consensus for RecordingConsensus {
         self.machine.failover_timing()
     }
 
+    fn peer_is_down(&mut self, peer: NodeId) {
+        self.machine.peer_is_down(peer);
+    }
+
     fn forget_leader(&mut self, now: Time) -> bool {
         let has_forgotten = self.machine.forget_leader(now);
         if has_forgotten {

@@ -2,13 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::thread;
 
-use harness::until;
 use integration::postgres::{PASSWORD, Postgres, USER};
 use integration::{Cluster, Relay, Server, free_address};
 
-use super::{QUICK, has, metric, put};
+use super::{QUICK, has, put};
 use crate::doctor::members::set_faults;
 
 #[test]
@@ -22,6 +20,21 @@ fn the_others_serve_if_the_peer_url_of_the_leader_stops_answering() {
     cluster.start_all();
     cluster.make_leader(0);
     drop(relay);
+    put(&cluster.members[1], "afterwards");
+    assert!(has(&cluster.members[2], "afterwards"));
+}
+
+#[test]
+fn the_others_serve_if_the_leader_reaches_only_the_database() {
+    let database = Postgres::start();
+    database.sql(&format!("create database {USER} owner {USER}"));
+    let mut cluster = Cluster::prepare_journaled(&database.socket_url(), 3, &QUICK);
+    let cut = cluster.path().join("cut");
+    set_faults(&mut cluster, 0, &[&format!("FAULT_CUT_BY={}", cut.display())]);
+    cluster.start_all();
+    cluster.make_leader(0);
+    cluster.members.iter().for_each(|member| put(member, "connected"));
+    fs::write(&cut, "").expect("the folder is writable");
     put(&cluster.members[1], "afterwards");
     assert!(has(&cluster.members[2], "afterwards"));
 }
@@ -71,18 +84,4 @@ fn variables_and_files_count_as_for_psql_and_an_earlier_cluster_is_found() {
     member.terminate();
     member.run_by(&["env"]);
     member.fail_to_start(&["has no cluster with this name"]);
-}
-
-#[test]
-fn a_transaction_that_holds_old_rows_appears_in_the_metrics() {
-    let database = Postgres::start();
-    let cluster = Cluster::start_journaled(&database.url(), 1, &QUICK);
-    let holding = "begin isolation level repeatable read; select pg_sleep(600)";
-    thread::scope(|scope| {
-        scope.spawn(|| database.try_sql(holding));
-        until("old rows", || metric(&cluster.members[0], "etcdd_journal_held_transactions") > 5.0);
-        database.sql(
-            "select pg_terminate_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'",
-        );
-    });
 }

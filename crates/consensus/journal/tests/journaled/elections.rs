@@ -74,6 +74,30 @@ fn a_follower_with_a_broken_link_does_not_depose_the_leader() {
 }
 
 #[test]
+fn a_leader_that_is_cut_off_from_two_peers_lets_them_take_over() {
+    let mut world = World::of(3);
+    world.run(1000);
+    world.cut.extend([(1, 2), (2, 1), (1, 3), (3, 1)]);
+    world.run(20_000);
+    assert_eq!((world.head().term, world.leader_of(1)), (Term(2), None));
+    world.put(2, "a");
+    world.put(3, "b");
+    assert_eq!(world.commands(), ["a", "b"]);
+}
+
+#[test]
+fn a_leader_abstains_once_for_silent_peers_and_never_for_those_that_are_down() {
+    for (reported, term) in [(None, 2), (Some(NodeId(2)), 1)] {
+        let mut world = World::of(3);
+        world.run(1000);
+        let _gone = [world.kill(2), world.kill(3)];
+        world.with(1, |machine, _| reported.into_iter().for_each(|id| machine.peer_is_down(id)));
+        world.run(30_000);
+        assert_eq!((world.head().term, world.leader_of(1)), (Term(term), Some(1)));
+    }
+}
+
+#[test]
 fn a_frozen_leader_is_replaced_and_follows_afterwards() {
     let mut world = World::of(2);
     world.member(1).is_frozen = true;

@@ -4,7 +4,7 @@ use std::sync::Barrier;
 use std::thread;
 
 use harness::postgres::{PASSWORD, Postgres, ServerTls, USER};
-use journal::{Batch, Checkpoint, CheckpointId, FaultKind, Journal, PIECE_BYTES_MAX};
+use journal::{Batch, Checkpoint, CheckpointId, Error, FaultKind, Journal, PIECE_BYTES_MAX};
 use units::{Index, Position, Term};
 
 use crate::{FENCE, append, led, open, unknown};
@@ -122,4 +122,36 @@ fn trimmed_space_is_used_again_without_autovacuum() {
                 + pg_total_relation_size('etcdd_pieces')";
     let bytes: usize = server.sql(size).parse().unwrap();
     assert!(bytes < 5 * PIECE_BYTES_MAX, "{bytes} bytes");
+}
+
+#[test]
+fn an_open_snapshot_does_not_make_appends_read_the_old_versions_of_the_head() {
+    const APPENDS: u64 = 4_000;
+    let server = Postgres::start_with(ServerTls::Off, &["max_prepared_transactions=1"]);
+    let (mut journal, mut other) = (led(&server.url(), "a"), open(&server.url(), "a"));
+    for after in 1..=APPENDS {
+        if after == 300 {
+            // Like an open snapshot, this keeps all later versions of rows.
+            server.sql("begin; select txid_current(); prepare transaction 'dump'");
+        }
+        if after % 1_000 == 0 {
+            other
+                .append(
+                    FENCE,
+                    &Batch { entries: Vec::new(), ..Batch::opening(FENCE.term, Index(after)) },
+                )
+                .unwrap();
+        }
+        assert_eq!(append(&mut journal, after).unwrap().last, Index(after + 1));
+    }
+    assert_eq!(append(&mut journal, 1), Err(Error::Fenced));
+    assert_eq!(journal.read(Index(1), Term(0), 1 << 20).unwrap().unwrap().entries.len(), 4_001);
+    // A session reports its statistics when it ends.
+    drop((journal, other));
+    let inserted = "select n_tup_ins from pg_stat_user_tables where relname = 'etcdd_batches'";
+    server.wait_for(inserted, "4001");
+    let pages = "select heap_blks_hit from pg_statio_user_tables where relname = 'etcdd_heads'";
+    let pages: u64 = server.sql(pages).parse().unwrap();
+    println!("{pages} pages");
+    assert!(pages < 8 * APPENDS, "{pages} pages");
 }
