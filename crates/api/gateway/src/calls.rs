@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
@@ -13,8 +12,7 @@ use grpc::Grpc;
 use port::{Calls, on_suitable_thread};
 use prost_reflect::MessageDescriptor;
 use proto::Method;
-use services::{Connection, PayloadKind, Unsent, exhausted};
-use tokio::time::timeout;
+use services::{Connection, PayloadKind, Unsent};
 use tonic::Status;
 
 use crate::deadline::Deadline;
@@ -32,10 +30,6 @@ const TEXT_RATIO: usize = 2;
 /// The memory that the conversion of an answer needs, as a multiple of its message: a copy of the
 /// message in one piece, and the text.
 const CONVERSION_RATIO: usize = 1 + TEXT_RATIO;
-
-/// How long a range waits for the memory of its conversion. It holds its message meanwhile, so it
-/// must be refused before its connection counts as stalled.
-const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Makes the gRPC call for a request with these HTTP headers.
 pub(crate) async fn call(
@@ -129,29 +123,20 @@ impl AsRef<[u8]> for Text {
 }
 
 impl Answers {
-    /// Takes the memory to convert whole messages.
-    pub(crate) async fn of(
+    /// Charges the memory to convert whole messages. An answer may report a write, which a refusal
+    /// would deny.
+    pub(crate) fn of(
         connection: &Arc<Connection>,
         method: Method,
         answer: Response<grpc::Body>,
     ) -> Self {
         let bytes = answer.body().message_bytes();
-        let mut collected = Unsent::reserved(connection, PayloadKind::Answer, bytes);
-        let (mut messages, kind) = (Messages::of(method, answer), json::described(method).output());
-        let mut grant = Grant::default();
-        if let Some(holder) = connection.budget.holder().filter(|_| collected.is_some()) {
-            let (memory, needed) = (holder.memory(), bytes.saturating_mul(CONVERSION_RATIO));
-            // The answer to another call may report a write, which a refusal would deny.
-            if method == Method::KvRange {
-                let taken = timeout(MEMORY_WAIT_MAX, memory.take(Purpose::Gateway, needed)).await;
-                match taken.unwrap_or_else(|_| Err(memory.refuse(Purpose::Gateway, needed))) {
-                    Ok(taken) => grant = taken,
-                    Err(why) => (messages, collected) = (Messages::refused(exhausted(why)), None),
-                }
-            } else {
-                grant = memory.charge(Purpose::Gateway, needed);
-            }
-        }
+        let collected = Unsent::reserved(connection, PayloadKind::Answer, bytes);
+        let (messages, kind) = (Messages::of(method, answer), json::described(method).output());
+        let holder = connection.budget.holder().filter(|_| collected.is_some());
+        let grant = holder.map_or_else(Grant::default, |holder| {
+            holder.memory().charge(Purpose::Gateway, bytes.saturating_mul(CONVERSION_RATIO))
+        });
         let (connection, deadline) = (Arc::clone(connection), Deadline::default());
         Self { messages, collected, grant, kind, connection, deadline }
     }

@@ -11,7 +11,6 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use grpc::Grpc;
 use port::{FrontEnd, JSON, failure, redirect, skip_body};
-use proto::Method;
 use services::{Connection, ConnectionBudget, RequestGrant, async_trait};
 use tonic::{Code, Status};
 
@@ -110,11 +109,11 @@ impl Gateway {
         };
         let answer = call(&self.calls, connection, method, &head.headers, body);
         let answer = deadline.limit(answer).await?;
-        if method == Method::KvRange && answer.body().message_bytes() > pieces::PIECE_BYTES {
+        if pieces::is_long_range(method, &answer) {
             let text = Body::from_stream(pieces::text_of(&described.output(), answer));
             return Ok((HEADERS, text).into_response());
         }
-        let mut answers = Answers::of(connection, method, answer).await;
+        let mut answers = Answers::of(connection, method, answer);
         answers.deadline = deadline;
         if described.is_server_streaming() { Ok(lines(answers).await) } else { one(answers).await }
     }

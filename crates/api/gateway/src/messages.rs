@@ -152,11 +152,6 @@ impl Messages {
         Self { bytes_max, ..Self::new(answer) }
     }
 
-    /// A call that ends with this error.
-    pub(crate) fn refused(status: Status) -> Self {
-        Self { refused: Some(status), ..Self::new(Response::new(Body::default())) }
-    }
-
     /// The next message, or the error that ends the call; `None` after the last one.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         if let Some(status) = self.refused.take() {

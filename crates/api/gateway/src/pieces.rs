@@ -5,6 +5,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use futures_util::{Stream, stream};
 use grpc::PREFIX_BYTES;
 use prost_reflect::MessageDescriptor;
+use proto::Method;
 use tonic::Status;
 
 use crate::json::{ObjectWriter, malformed};
@@ -12,7 +13,7 @@ use crate::messages::{Data, Messages};
 
 /// The bytes of a message that are converted at once. That takes about a millisecond. A range with
 /// more is sent in pieces.
-pub(crate) const PIECE_BYTES: usize = 128 << 10;
+const PIECE_BYTES: usize = 128 << 10;
 
 struct Pieces {
     messages: Messages,
@@ -25,6 +26,11 @@ struct Pieces {
     /// `None` after the last piece.
     object: Option<ObjectWriter>,
     text: String,
+}
+
+/// Whether this answer is converted in pieces.
+pub(crate) fn is_long_range(method: Method, answer: &Response<grpc::Body>) -> bool {
+    method == Method::KvRange && answer.body().message_bytes() > PIECE_BYTES
 }
 
 /// The JSON text of an answer with one message. After an error, the text is incomplete.

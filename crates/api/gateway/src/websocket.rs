@@ -4,6 +4,7 @@
 //! is a text message. The call ends when the client closes the websocket, and the reverse.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -26,15 +27,16 @@ use tokio::io::{self, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tonic::Status;
 
 use self::arriving::Arriving;
 use crate::calls::{Answers, call, enveloped, method_of, stream_of, text_bytes_max};
-use crate::json;
 use crate::messages::{Objects, framed};
+use crate::{json, pieces};
 
 mod arriving;
 
@@ -212,7 +214,11 @@ impl Call {
         };
         let is_stream = json::described(method).is_server_streaming();
         let answer = call(&self.calls, &self.connection, method, &self.headers, body).await;
-        let mut answers = Answers::of(&self.connection, method, answer).await;
+        if pieces::is_long_range(method, &answer) {
+            let text = pieces::text_of(&json::described(method).output(), answer);
+            return send_in_fragments(text, outgoing).await;
+        }
+        let mut answers = Answers::of(&self.connection, method, answer);
         while let Some(answer) = answers.next().await {
             let text = match answer {
                 answer if is_stream => enveloped(answer),
@@ -235,6 +241,21 @@ impl Call {
         let text = objects.next().await?.unwrap_or_default();
         Ok((method, framed(&json::read(described.input(), &text)?).into()))
     }
+}
+
+/// Sends one message. After an error it stays incomplete, so the client uses none of it.
+async fn send_in_fragments(
+    text: impl Stream<Item = Result<String, Status>>,
+    mut outgoing: impl Sink<Message, Error = Error> + Unpin,
+) -> Result<(), Error> {
+    let fragment = |text, kind, is_last| Frame::message(text, OpCode::Data(kind), is_last);
+    let (mut text, mut kind) = (pin!(text), Data::Text);
+    while let Some(piece) = text.next().await {
+        let piece = piece.map_err(io::Error::other)?;
+        outgoing.send(Message::Frame(fragment(piece, kind, false))).await?;
+        kind = Data::Continue;
+    }
+    outgoing.send(Message::Frame(fragment(String::new(), kind, true))).await
 }
 
 /// Passes messages on until the client closes the websocket. The library answers pings.

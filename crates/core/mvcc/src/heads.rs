@@ -7,7 +7,7 @@ use core::hint::black_box;
 use crate::crc::Crc32c;
 use crate::tables::Head;
 
-/// The number of buckets, a power of two. It is small in tests, so that evictions are common there.
+/// The most buckets, a power of two. They are few in tests, so that evictions are common there.
 const BUCKETS: usize = if cfg!(test) { 2 } else { 32 << 10 };
 
 /// Heads in a bucket: few enough for a linear search. When the cache is half full, about one key in
@@ -19,6 +19,9 @@ const BUCKET_HEADS_MAX: usize = if cfg!(test) { 3 } else { 6 };
 /// written, about as many as a large cluster has. Reading a head from the engine costs as much as
 /// everything else that applying a put does.
 const REMEMBERED_KEY_BYTES_MAX: usize = if cfg!(test) { 3 } else { 160 };
+
+/// The memory of a full bucket, with keys of the greatest length.
+const BUCKET_BYTES_MAX: usize = 1472;
 
 /// The heads of the keys that were written last, so that a write does not have to read them from
 /// the engine. The cache belongs to the only writer: a [`Group`](crate::Group) takes it, updates it
@@ -37,6 +40,8 @@ const REMEMBERED_KEY_BYTES_MAX: usize = if cfg!(test) { 3 } else { 160 };
 pub struct Heads {
     /// Empty until the first head is noted.
     buckets: Vec<Vec<Known>>,
+    /// How often the number of buckets is halved.
+    halvings: u32,
 }
 
 #[derive(Debug)]
@@ -54,9 +59,16 @@ impl Heads {
         Self::default()
     }
 
+    /// An empty cache that takes at most about this much memory.
+    #[must_use]
+    pub fn within(bytes_max: usize) -> Self {
+        let buckets = (bytes_max / BUCKET_BYTES_MAX).clamp(1, BUCKETS);
+        Self { buckets: Vec::new(), halvings: BUCKETS.ilog2() - buckets.ilog2() }
+    }
+
     /// The key's head, if it is cached.
     pub(crate) fn find(&self, key: &[u8]) -> Option<Head> {
-        let (bucket, tag) = place(key);
+        let (bucket, tag) = self.place(key);
         let known = self.buckets.get(bucket)?.iter().find(|known| known.is(key, tag))?;
         Some(known.head)
     }
@@ -64,7 +76,8 @@ impl Heads {
     /// Reads the memory that [`find`](Self::find) needs for these keys. A search waits for three
     /// places, one after the other. Here the processor waits for each step of all keys at once.
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        let places: Vec<_> = keys.filter(|key| is_remembered(key)).map(place).collect();
+        let remembered = keys.filter(|key| is_remembered(key));
+        let places: Vec<_> = remembered.map(|key| self.place(key)).collect();
         let buckets = || places.iter().filter_map(|(at, tag)| Some((self.buckets.get(*at)?, *tag)));
         black_box(buckets().fold(0, |all, (bucket, _)| all | bucket.len()));
         black_box(buckets().flat_map(|(bucket, _)| bucket).fold(0, |all, known| all | known.tag));
@@ -78,9 +91,9 @@ impl Heads {
             return;
         }
         if self.buckets.is_empty() {
-            self.buckets.resize_with(BUCKETS, Vec::new);
+            self.buckets.resize_with(BUCKETS >> self.halvings, Vec::new);
         }
-        let (bucket, tag) = place(key);
+        let (bucket, tag) = self.place(key);
         let bucket = &mut self.buckets[bucket];
         if let Some(known) = bucket.iter_mut().find(|known| known.is(key, tag)) {
             assert!(
@@ -109,12 +122,20 @@ impl Heads {
 
     /// Removes a key whose head is deleted.
     pub(crate) fn forget(&mut self, key: &[u8]) {
-        let (bucket, tag) = place(key);
+        let (bucket, tag) = self.place(key);
         if let Some(bucket) = self.buckets.get_mut(bucket)
             && let Some(at) = bucket.iter().position(|known| known.is(key, tag))
         {
             bucket.swap_remove(at);
         }
+    }
+
+    /// The key's bucket, and its tag there.
+    fn place(&self, key: &[u8]) -> (usize, u32) {
+        let mut crc = Crc32c::new();
+        crc.update(key);
+        let tag = crc.finish();
+        (tag as usize & ((BUCKETS - 1) >> self.halvings), tag)
     }
 }
 
@@ -126,12 +147,4 @@ impl Known {
 
 fn is_remembered(key: &[u8]) -> bool {
     key.len() <= REMEMBERED_KEY_BYTES_MAX
-}
-
-/// The key's bucket, and its tag there.
-fn place(key: &[u8]) -> (usize, u32) {
-    let mut crc = Crc32c::new();
-    crc.update(key);
-    let tag = crc.finish();
-    (tag as usize % BUCKETS, tag)
 }

@@ -196,6 +196,11 @@ impl Machine {
         Self { batch_bytes_max: bytes.get(), ..self }
     }
 
+    /// Empties the cache of the newest versions of keys, and limits its memory.
+    pub fn limit_cache(&mut self, bytes_max: usize) {
+        self.heads = Heads::within(bytes_max);
+    }
+
     /// The newest published state.
     #[must_use]
     pub fn published(&self) -> &Arc<Published> {

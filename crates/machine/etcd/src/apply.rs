@@ -35,6 +35,7 @@ const KEY_WRITES: [u8; 3] = [4 << 3 | 2, 5 << 3 | 2, 6 << 3 | 2];
 /// `S` is the reason why a member must stop.
 pub struct EtcdMachine<S> {
     machine: Machine,
+    cache_bytes_max: usize,
     hub: Hub,
     /// The latest term in which this member was the leader.
     term: Term,
@@ -78,6 +79,7 @@ impl<S> EtcdMachine<S> {
     pub fn new(machine: Machine, hub: Hub, compaction_budget: Budget) -> Self {
         Self {
             machine,
+            cache_bytes_max: usize::MAX,
             hub,
             term: Term(0),
             held: Vec::new(),
@@ -90,6 +92,13 @@ impl<S> EtcdMachine<S> {
             awaited: None,
             stop_reason: PhantomData,
         }
+    }
+
+    /// Limits the state's cache of the newest versions of keys, also after a snapshot or a repair.
+    #[must_use]
+    pub fn with_cache_bytes_max(mut self, cache_bytes_max: usize) -> Self {
+        self.machine.limit_cache(cache_bytes_max);
+        Self { cache_bytes_max, ..self }
     }
 
     /// Lets the member's scheduler decide when the steps of a compaction run.
@@ -188,6 +197,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         records: &mut dyn Records,
     ) -> Result<Unpublished, S> {
         self.machine = context.install(records)?;
+        self.machine.limit_cache(self.cache_bytes_max);
         Ok(Unpublished { entries: None })
     }
 
@@ -400,6 +410,7 @@ impl<S> EtcdMachine<S> {
             Err(error) => return Ok(Err(error)),
         };
         machine.continue_term_of(context.time(), &self.machine);
+        machine.limit_cache(self.cache_bytes_max);
         let published = Arc::clone(machine.published());
         self.machine = machine;
         self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());

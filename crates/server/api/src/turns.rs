@@ -5,7 +5,9 @@
 //! more memory. A read takes its turn before its memory, so that reads in a queue hold none.
 //! Only a long read that has had to wait for memory keeps it, and queues again.
 
+use std::hint::black_box;
 use std::sync::Arc;
+use std::time::Duration;
 
 use budget::{Exhausted, Grant, Purpose};
 use futures_util::FutureExt;
@@ -15,7 +17,7 @@ use scheduler::fair::Flow;
 use services::Caller;
 use state::read::Allowance;
 use state::{ANSWER_BYTES_MAX, Command, Fault, Outcome, Published, Refusal};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::error;
@@ -45,6 +47,9 @@ const GROWTH: usize = 4;
 
 /// A read does not ask for this fraction of the largest grant, because other work always has some.
 const SPARED_FRACTION: usize = 8;
+
+/// A little more than the time for which the allocator keeps freed memory.
+const FREED_KEPT_FOR: Duration = Duration::from_millis(1_100);
 
 /// What a read collects.
 #[derive(Clone, Copy)]
@@ -264,21 +269,30 @@ impl Service {
         largest: usize,
     ) -> Result<Admitted, Status> {
         let (memory, Collected { purpose, copies, bytes_max }) = (self.handle.memory(), collected);
-        let turn = self.long_turn(flow).await?;
-        let (turn, mut grant) = self.with_memory(flow, turn, purpose, largest * copies).await?;
-        let unused = memory.unused_bytes();
-        let bytes = ((unused - unused / SPARED_FRACTION) / copies).min(bytes_max);
-        if bytes <= tried.bytes + tried.bytes / SPARED_FRACTION && bytes < bytes_max {
+        let attempt = || async move {
+            let turn = self.long_turn(flow).await?;
+            let (turn, mut grant) = self.with_memory(flow, turn, purpose, largest * copies).await?;
+            let unused = memory.unused_bytes();
+            let bytes = ((unused - unused / SPARED_FRACTION) / copies).min(bytes_max);
+            let helps = bytes > tried.bytes + tried.bytes / SPARED_FRACTION || bytes == bytes_max;
+            Ok::<_, Status>(helps.then(|| {
+                grant.resize(bytes * copies);
+                Admitted { turn, grant, allowance: Allowance::new(None, bytes) }
+            }))
+        };
+        if let Some(admitted) = attempt().await? {
+            return Ok(admitted);
+        }
+        return_freed_memory().await;
+        attempt().await?.ok_or_else(|| {
             let Exhausted { bytes, limit, .. } =
                 memory.count_refusal(purpose, tried.bytes * copies);
-            return Err(Status::resource_exhausted(format!(
+            Status::resource_exhausted(format!(
                 "etcdserver: not enough memory: more than {bytes} bytes are needed (purpose: {}), \
                  and --memory-limit is {limit} bytes; request less at once, or raise the limit",
                 purpose.name()
-            )));
-        }
-        grant.resize(bytes * copies);
-        Ok(Admitted { turn, grant, allowance: Allowance::new(None, bytes) })
+            ))
+        })
     }
 
     /// Takes memory for `wanted` bytes of records if it is free, and otherwise waits for `least`.
@@ -308,6 +322,13 @@ impl Service {
         })
         .await
     }
+}
+
+/// Memory that earlier requests have freed still counts as resident. The allocator returns it to
+/// the system at its first large allocation after a delay.
+async fn return_freed_memory() {
+    sleep(FREED_KEPT_FOR).await;
+    drop(black_box(Vec::<u8>::with_capacity(SHORT_BYTES)));
 }
 
 fn too_many_reads() -> Status {

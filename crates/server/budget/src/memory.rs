@@ -43,6 +43,8 @@ pub struct Grant {
 
 struct Ledger {
     limit: u64,
+    /// The resident bytes up to which one read at a time may use memory outside the shares.
+    ceiling: u64,
     shares: Shares,
     /// The granted bytes of each [`Pool`].
     pools: [AtomicUsize; 4],
@@ -94,8 +96,15 @@ impl Memory {
     /// A budget for a process that may have this many bytes resident.
     #[must_use]
     pub fn new(limit: u64) -> Self {
+        Self::with_ceiling(limit, limit)
+    }
+
+    /// A budget for a process that may briefly have more than its limit, up to the ceiling.
+    #[must_use]
+    pub fn with_ceiling(limit: u64, ceiling: u64) -> Self {
         Self(Arc::new(Ledger {
             limit,
+            ceiling,
             shares: Shares::of(limit),
             pools: Default::default(),
             purposes: Default::default(),
@@ -224,14 +233,14 @@ impl Memory {
         self.0.shares.work - 2 * self.0.reserve()
     }
 
-    /// The bytes by which the process is below its limit at the moment, because caches and the
+    /// The bytes by which the process is below its ceiling at the moment, because caches and the
     /// allocator rarely fill their shares. 0 if the system does not report them.
     #[must_use]
     pub fn unused_bytes(&self) -> usize {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let row = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
         let kib = row.and_then(|row| row.split_whitespace().next()?.parse::<u64>().ok());
-        let unused = kib.map_or(0, |kib| self.0.limit.saturating_sub(kib << 10));
+        let unused = kib.map_or(0, |kib| self.0.ceiling.saturating_sub(kib << 10));
         usize::try_from(unused).unwrap_or(usize::MAX).saturating_sub(PROGRAM_BYTES)
     }
 

@@ -10,7 +10,7 @@ const SHRUNK_BYTES_MIN: u64 = 64 << 20;
 /// The program's code, its threads, and its small structures.
 pub(crate) const PROGRAM_BYTES: usize = 24 << 20;
 
-/// The largest size of the cache of heads in `mvcc`, which does not depend on the limit.
+/// The largest size of the cache of heads in `mvcc`.
 const HEADS_BYTES: usize = 46 << 20;
 
 /// The parts of a member's limit, in bytes. A cache uses its share, or its usual size if that is

@@ -173,7 +173,7 @@ fn launch(
     let orderer = Orderer::new(node).gathering_after(GATHERING_AFTER);
     let metered_log = MeteredLog::new(opened.log, Arc::clone(&metrics), Arc::clone(&pace));
     let log_writer = LogWriter::new(Box::new(metered_log));
-    let applier = applier(machine, hub, &config, pace);
+    let applier = applier(machine, hub, &config, pace, resources.memory.shares().heads);
     let upkeep = upkeep(clock, &config, &published, &*transport);
     let upkeep = if has_journal { upkeep.with_journal() } else { upkeep };
     let foundation = Foundation {
@@ -296,13 +296,20 @@ pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog:
     pipeline::bootstrap(opened, &state::bootstrap(members))
 }
 
-fn applier(machine: Machine, hub: Hub, config: &Config, pace: Arc<Pace>) -> Applier<HostedMachine> {
+fn applier(
+    machine: Machine,
+    hub: Hub,
+    config: &Config,
+    pace: Arc<Pace>,
+    cache_bytes_max: usize,
+) -> Applier<HostedMachine> {
     let configured = |versions_max| Budget { versions_max, bytes_max: CONFIGURED_STEP_BYTES_MAX };
     let rested = config.compaction_rest.map(|_| RESTED_STEP_VERSIONS);
     let machine = match config.compaction_versions_max.or(rested) {
         Some(versions_max) => EtcdMachine::new(machine, hub, configured(versions_max)),
         None => EtcdMachine::new(machine, hub, COMPACTION_BUDGET).with_growing_steps(),
     };
+    let machine = machine.with_cache_bytes_max(cache_bytes_max);
     Applier::new(machine.with_pacer(pace).with_compaction_rest(config.compaction_rest))
 }
 

@@ -123,7 +123,7 @@ impl Plan {
         if resources.memory.limit() < budget::LIMIT_BYTES_MIN {
             tracing::warn!(
                 "recommended-bytes" = budget::LIMIT_BYTES_MIN,
-                "the memory budget is small; it holds only for up to about 100,000 keys"
+                "the memory budget is small, so caches shrink and large requests wait"
             );
         }
         let (is_restored, is_reloaded) = (AtomicBool::new(false), AtomicBool::new(false));

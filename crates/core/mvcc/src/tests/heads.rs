@@ -185,3 +185,16 @@ fn a_store_that_is_too_large_for_copies_of_some_values_still_copies_smaller_ones
         assert_eq!(counting.taken(), (1, versions));
     }
 }
+
+#[test]
+fn a_cache_with_little_memory_keeps_fewer_heads() {
+    let cached = |heads| {
+        let mut world = World::new();
+        world.heads = heads;
+        for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"] {
+            world.run(&[put(key, "1")]);
+        }
+        world.heads.all().count()
+    };
+    assert_eq!([Heads::within(0), Heads::within(usize::MAX), Heads::new()].map(cached), [3, 6, 6]);
+}

@@ -10,7 +10,7 @@ use host::{Checks, Resources};
 use srv::Domain;
 use urls::Urls;
 
-use super::resources::{default_memory_limit, memory_limit};
+use super::resources::{default_memory, memory_limit};
 use super::value::Value;
 use super::{BadConfig, NAME_DEFAULT, Settings};
 
@@ -106,7 +106,7 @@ impl ClusterConfig {
     /// A new memory budget, and the balance between requests and background work.
     pub(crate) fn resources(&self) -> Resources {
         let mut resources = Resources::default();
-        resources.memory = Memory::new(self.memory_limit.unwrap_or_else(default_memory_limit));
+        resources.memory = self.memory_limit.map_or_else(default_memory, Memory::new);
         resources.upkeep_slowdown = self.upkeep_slowdown;
         resources
     }

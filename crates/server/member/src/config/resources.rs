@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use budget::LIMIT_BYTES_MIN;
+use budget::{LIMIT_BYTES_MIN, Memory};
 
 /// The limit that the flag's text sets; `None` if the text is empty.
 pub(super) fn memory_limit(text: &str) -> Result<Option<u64>, String> {
@@ -20,8 +20,10 @@ pub(super) fn memory_limit(text: &str) -> Result<Option<u64>, String> {
 
 /// Half of the machine's memory, because the system needs the rest to cache the engine's files, or
 /// three quarters of a cgroup's limit. There is no limit if the system does not report its memory.
-pub(super) fn default_memory_limit() -> u64 {
-    share(|path| fs::read_to_string(path).ok()).unwrap_or(u64::MAX)
+/// A single large read may also use the cgroup's last quarter, as it would in etcd.
+pub(super) fn default_memory() -> Memory {
+    let limit = share(|path| fs::read_to_string(path).ok()).unwrap_or(u64::MAX);
+    Memory::with_ceiling(limit, limit.saturating_add(limit / 3))
 }
 
 /// The lowest of the shares of the machine, of this process's cgroup, and of those above it.
