@@ -101,7 +101,7 @@ fn migration(names: &[&str]) -> Result<(), String> {
         finish(suite.args(names).env("ETCDD_MIXED", "all"))
     };
     run("migration", names)?;
-    if names.is_empty() { run("differential", &["mixed::"]) } else { Ok(()) }
+    if names.is_empty() { run("differential", &["mixed::", "careless::"]) } else { Ok(()) }
 }
 
 /// Runs the black-box test that kills and freezes leaders, with more rounds than in CI.

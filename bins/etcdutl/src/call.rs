@@ -63,8 +63,9 @@ pub(crate) fn when_unused<T>(
             }
             Err(error @ Error::InUse(_)) => return Err(error),
             result => {
-                let directory = call.has("data-dir").then(|| given(call, "data-dir")).flatten();
-                let returned = directory.map_or(Ok(()), |path| return_to_owner(Path::new(path)));
+                let path = |flag| call.has(flag).then(|| given(call, flag))?.map(Path::new);
+                let returned =
+                    path("data-dir").map_or(Ok(()), |root| return_to_owner(root, path("wal-dir")));
                 return result.and_then(|value| returned.map(|()| value));
             }
         }

@@ -5,6 +5,7 @@ use integration::{
 };
 use proto::OUT_OF_SERVICE;
 
+use crate::doctor::{Report, commands_in, paste, shell};
 use crate::migration::{check_problem, put, put_v2};
 
 /// A message whose first field is a name that is not UTF-8.
@@ -107,14 +108,19 @@ fn members_that_cannot_apply_an_entry_keep_the_quorum_and_name_their_replacement
     for etcdctl in [cluster.etcdctl("3.7"), cluster.own_etcdctl()] {
         (0..6).for_each(|_| drop(etcdctl.run(&["put", "any", "member"])));
     }
-    assert_eq!(etcdctl.output(&["migrate", "status"], "").status.code(), Some(1));
+    let status = etcdctl.output(&["migrate", "status"], "");
+    let is_open = String::from_utf8_lossy(&status.stdout).contains("cluster: open for etcd 3.6");
+    assert!(is_open && status.status.code() == Some(1), "{status:?}");
+    let at_etcdd = etcdctl.to(&cluster.endpoints()[1..2]);
+    at_etcdd.wait_for_refusal(&["migrate", "status", "--command-timeout=1s"], "at another member");
+    let report = Report::wait_for(&etcdctl, &[], &["member-out-of-service m1"]);
+    let asked = report.command("member-out-of-service", "migrate status", &[]);
+    let status = harness::output(&mut shell(&asked), "", PATIENCE);
+    assert!(String::from_utf8_lossy(&status.stdout).contains("member remove"), "{status:?}");
 
     for position in [1, 2] {
         let notice = wait_until_out_of_service(&cluster, position);
-        let command = notice.split('`').nth(1).and_then(|text| text.strip_prefix("etcdctl "));
-        let words: Vec<&str> = command.expect("it names a command").split(' ').collect();
-        let bare = Etcdctl { endpoints: Vec::new(), ..etcdctl.clone() };
-        eventually(PATIENCE, "the removal", || bare.attempt(&words));
+        paste(commands_in(&notice).next().expect("it names a command"));
         cluster.members[position].wait_for_end();
     }
     let added = cluster.add(Joining::AsLearner);
@@ -158,6 +164,7 @@ fn a_reversed_range_is_decided_as_by_etcd() {
     assert!(txn("/a/old").is_err_and(|error| error.contains("permission denied")));
     assert!(txn("/b/old").is_ok());
     root.flags.push("--user=root:root".to_owned());
+    assert_eq!(root.to(&cluster.endpoints()[1..]).json(&["get", "/c/x"])["kvs"][0]["version"], 1);
     wait_until_equal(&root);
 }
 
@@ -179,6 +186,8 @@ fn the_cluster_s_version_follows_an_upgrade_of_etcd() {
 fn an_old_doubt_raises_no_alarm_in_a_learner() {
     let mut cluster = Cluster::start_genuine("3.6", 1, &[]);
     let etcdctl = first(&cluster);
+    // The learner then meets the entry after it has begun to serve.
+    (0..8).for_each(|_| drop(etcdctl.run_with_input(&["put", "large"], &"v".repeat(1 << 20))));
     etcdctl.run(&["role", "add", "r"]);
     for key in 0..12 {
         etcdctl.run(&["role", "grant-permission", "r", "readwrite", &format!("k{key}")]);
@@ -189,8 +198,9 @@ fn an_old_doubt_raises_no_alarm_in_a_learner() {
     cluster.members[learner].replace_program(Server::under_test());
     cluster.members[learner].start();
     cluster.members[learner].wait_for_log(&["initial corruption checking passed"]);
+    cluster.promote(learner);
+    put(&cluster.members[learner], "later");
     assert_eq!(etcdctl.run(&["alarm", "list"]), "");
-    put(&cluster.members[0], "later");
 }
 
 #[test]
@@ -198,6 +208,9 @@ fn members_with_other_roles_prevent_the_end_of_a_migration() {
     let mut cluster = Cluster::start_genuine("3.5.1", 3, &[]);
     replace(&mut cluster, &[2]);
     let etcdctl = first(&cluster);
+    // The two programs show the role root differently.
+    etcdctl.run(&["role", "add", "root"]);
+    wait_until_equal(&etcdctl);
     // Only etcd 3.5.1 grants a reversed range.
     run_all(&etcdctl, "role add r; role grant-permission r readwrite z a");
     replace(&mut cluster, &[1, 0]);

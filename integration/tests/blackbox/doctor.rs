@@ -3,13 +3,14 @@
 mod advice;
 mod data;
 mod healthy;
+mod journal;
 pub(crate) mod members;
 mod scaled;
 
 use std::process::Command;
 
 use harness::output;
-use integration::{Etcdctl, PATIENCE, Server, eventually};
+use integration::{Cluster, Etcdctl, Member, PATIENCE, Server, eventually};
 use serde_json::Value;
 
 /// The shortest time between the two samples. A later flag overrides it.
@@ -17,7 +18,7 @@ const INTERVAL: &str = "--interval=100ms";
 
 /// What `etcdctl doctor -w json` has printed.
 #[derive(Debug)]
-struct Report(Value);
+pub(crate) struct Report(Value);
 
 impl Report {
     /// Runs the command. Checks its exit code, and that each finding has evidence and a command.
@@ -41,7 +42,7 @@ impl Report {
     /// Repeats the command until the findings match all patterns. A pattern is an id, followed by
     /// members that the finding must name. With `!` before it, no finding may match.
     #[track_caller]
-    fn wait_for(etcdctl: &Etcdctl, flags: &[&str], patterns: &[&str]) -> Self {
+    pub(crate) fn wait_for(etcdctl: &Etcdctl, flags: &[&str], patterns: &[&str]) -> Self {
         eventually(PATIENCE, &patterns.join(", "), || {
             let report = Self::of(etcdctl, flags)?;
             let holds = |pattern: &str| match pattern.strip_prefix('!') {
@@ -85,21 +86,61 @@ impl Report {
     #[track_caller]
     fn commands(&self, pattern: &str) -> Vec<&str> {
         let text = |field: &str| self.finding(pattern)[field].as_str().expect("it is a text");
-        [text("command")].into_iter().chain(text("advice").split('`').skip(1).step_by(2)).collect()
+        [text("command")].into_iter().chain(commands_in(text("advice"))).collect()
+    }
+
+    /// The first command of a finding that contains this text, with its placeholders filled.
+    #[track_caller]
+    pub(crate) fn command(
+        &self,
+        pattern: &str,
+        text: &str,
+        placeholders: &[(&str, &str)],
+    ) -> String {
+        let command = self.commands(pattern).into_iter().find(|command| command.contains(text));
+        let command = command.unwrap_or_else(|| panic!("no {text} in {:#}", self.finding(pattern)));
+        placeholders.iter().fold(command.to_owned(), |line, (name, word)| line.replace(name, word))
     }
 
     /// Pastes the first command of a finding that contains this text into a shell.
     #[track_caller]
-    fn follow(&self, pattern: &str, text: &str) {
-        let command = self.commands(pattern).into_iter().find(|command| command.contains(text));
-        let command = command.unwrap_or_else(|| panic!("no {text} in {:#}", self.finding(pattern)));
-        for call in command.split(" && ") {
-            eventually(PATIENCE, call, || {
-                let output = output(&mut shell(call), "", PATIENCE);
-                if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
-            });
+    pub(crate) fn follow(&self, pattern: &str, text: &str) -> String {
+        paste(&self.command(pattern, text, &[]))
+    }
+
+    /// Restarts the running members, one at a time, as the command with this text says.
+    #[track_caller]
+    fn restart_all(&self, pattern: &str, text: &str, cluster: &mut Cluster) {
+        for position in cluster.running() {
+            restart(&mut cluster.members[position], &self.command(pattern, text, &[]));
         }
     }
+}
+
+/// Restarts a member as a command `etcdd ... FLAGS` says.
+fn restart(member: &mut Member, command: &str) {
+    let flags = command.strip_prefix("etcdd ... ").unwrap_or_else(|| panic!("{command}"));
+    flags.split(' ').for_each(|flag| member.add_flag(flag.to_owned()));
+    member.restart();
+}
+
+/// Runs each call of a line until it succeeds. Returns the output of the last one.
+#[track_caller]
+pub(crate) fn paste(line: &str) -> String {
+    // A prompt for a password gets this one.
+    const TYPED: &str = "root\nroot\n";
+    line.split(" && ").fold(String::new(), |_, call| {
+        eventually(PATIENCE, call, || {
+            let output = output(&mut shell(call), TYPED, PATIENCE);
+            let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+            if output.status.success() { Ok(printed) } else { Err(format!("{output:?}")) }
+        })
+    })
+}
+
+/// The commands between the backticks of a text.
+pub(crate) fn commands_in(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
 }
 
 /// A shell that has our `etcdctl` in its path.

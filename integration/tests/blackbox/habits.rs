@@ -141,21 +141,29 @@ fn backups_are_kept_for_days_and_read_in_their_folder() {
 }
 
 #[test]
-fn files_keep_their_owner_if_root_defragments() {
+fn files_keep_their_owner_if_root_runs_a_tool() {
     if !rustix::process::geteuid().is_root() {
         return skip(Missing::Root);
     }
-    let mut cluster = Cluster::start(1);
-    cluster.own_etcdctl().run(&["put", "key", "value"]);
-    cluster.terminate(0);
-    let directory = &cluster.members[0].data_dir;
-    succeed(Command::new("chown").args(["-R", "65534:65534"]).arg(directory));
-    succeed(
-        Command::new(Server::under_test().beside("etcdutl"))
-            .args(["defrag", "--data-dir"])
-            .arg(directory),
-    );
-    assert_eq!(succeed(Command::new("find").arg(directory).args(["-uid", "0"])), "");
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    let (root, wal) = (cluster.members[0].data_dir.clone(), cluster.path().join("wal"));
+    cluster.members[0].add_flag(format!("--wal-dir={}", wal.display()));
+    // Each stop leaves files, so that there are some to merge.
+    for _ in 0..2 {
+        cluster.start_all();
+        cluster.own_etcdctl().run(&["put", "key", "value"]);
+        cluster.terminate(0);
+    }
+    let etcdutl = Server::under_test().beside("etcdutl").display().to_string();
+    let [root, wal] = [&root, &wal].map(|path| path.display().to_string());
+    for (command, folder) in [
+        (format!("defrag --data-dir={root}"), &root),
+        (format!("snapshot save --data-dir={root} --wal-dir={wal} {root}.db"), &wal),
+    ] {
+        succeed(Command::new("chown").args(["-R", "65534:65534", &root, &wal]));
+        succeed(Command::new(&etcdutl).args(command.split(' ')));
+        assert_eq!(succeed(Command::new("find").args([folder, "-uid", "0"])), "");
+    }
 }
 
 #[test]

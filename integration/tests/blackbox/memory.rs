@@ -3,8 +3,9 @@
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
+use std::ops::Range;
 
-use integration::{Cluster, Consistency, Member, PATIENCE, eventually};
+use integration::{Client, Cluster, Consistency, Failure, Member, PATIENCE, eventually};
 use prost::Message;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
@@ -99,26 +100,33 @@ fn messages_of_websockets_and_v2_watches_have_grants() {
 #[test]
 fn large_ranges_are_served_as_json_and_sorted_within_the_smallest_limit() {
     let mut cluster = Cluster::start_with(1, &["--memory-limit=256MiB", "--unsafe-no-fsync"]);
-    let (url, mut client) = (cluster.members[0].client_url.clone(), cluster.client());
-    for batch in 0..160 {
-        let put = |number| PutRequest {
-            key: format!("k{batch:03}{number:03}").into(),
-            value: vec![b'v'; 800].into(),
-            ..PutRequest::default()
-        };
-        let success =
-            (0..125).map(|number| RequestOp { request: Some(Request::RequestPut(put(number))) });
-        let txn =
-            TxnRequest { success: success.collect(), ..TxnRequest::default() }.encode_to_vec();
-        eventually(PATIENCE, "a write", || client.send("/etcdserverpb.KV/Txn", &txn));
-    }
+    let url = cluster.members[0].client_url.clone();
+    let mut client = Client::with_timeout(cluster.endpoints(), PATIENCE);
+    put_keys(&mut client, 0..20_000).expect("there is room");
     for order in ["", r#","sort_target":"MOD","sort_order":"DESCEND""#] {
-        let answer =
-            call(&url, "kv/range", &format!(r#"{{"key":"aw==","range_end":"bA=="{order}}}"#));
-        assert_eq!(answer["kvs"].as_array().map(Vec::len), Some(20_000));
-        assert_eq!(answer["count"], "20000");
+        let range = format!(r#"{{"key":"aw==","range_end":"bA=="{order}}}"#);
+        let over_websocket = Socket::open(&url, "kv/range", "").ask(range.as_str());
+        for answer in [call(&url, "kv/range", &range), over_websocket] {
+            assert_eq!(answer["kvs"].as_array().map(Vec::len), Some(20_000), "{}", answer["code"]);
+            assert_eq!(answer["count"], "20000");
+        }
     }
     assert!(peak_bytes(&mut cluster.members[0]) < 256 * MIB);
+}
+
+/// Writes the keys with these numbers below `k`, with values of 800 bytes.
+pub(crate) fn put_keys(client: &mut Client, numbers: Range<usize>) -> Result<(), Failure> {
+    const BATCH: usize = 125;
+    let put = |number| {
+        let (key, value) = (format!("k{number:06}").into(), vec![b'v'; 800].into());
+        let put = PutRequest { key, value, ..PutRequest::default() };
+        RequestOp { request: Some(Request::RequestPut(put)) }
+    };
+    numbers.clone().step_by(BATCH).try_for_each(|first| {
+        let success = (first..numbers.end).take(BATCH).map(put).collect();
+        let txn = TxnRequest { success, ..TxnRequest::default() };
+        client.send("/etcdserverpb.KV/Txn", &txn.encode_to_vec()).map(drop)
+    })
 }
 
 fn unread_transactions(url: &str) -> Frames {
@@ -168,7 +176,7 @@ fn unfinished(url: &str) -> Frames {
 }
 
 /// The largest resident size of a member so far.
-fn peak_bytes(member: &mut Member) -> usize {
+pub(crate) fn peak_bytes(member: &mut Member) -> usize {
     let status = fs::read_to_string(format!("/proc/{}/status", member.process().pid()));
     let status = status.expect("the member runs");
     let kib =

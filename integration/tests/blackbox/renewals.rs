@@ -1,6 +1,10 @@
 //! Leases when the leader changes.
 
-use integration::{Cluster, PATIENCE, eventually};
+use std::fs;
+
+use integration::{Cluster, PATIENCE, Server, eventually};
+
+use crate::doctor::members::set_faults;
 
 /// Leases of 100 s, so that no machine is too slow for them.
 const TTL_S: i64 = 100;
@@ -25,20 +29,21 @@ fn a_lease_shows_at_most_its_ttl_after_a_change_of_leader() {
 
 #[test]
 fn a_leader_that_was_frozen_renews_no_lease_alone() {
-    let mut cluster = Cluster::start(3);
-    let (lease, former) = (grant(&cluster), cluster.leader());
-    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[former..=former]);
-    let renewing = etcdctl.spawn(&["lease", "keep-alive", &lease]);
-    renewing.next_lines(1);
-    cluster.members[former].pause();
-    let others = [(former + 1) % 3, (former + 2) % 3];
-    eventually(PATIENCE, "a put at another leader", || {
-        cluster.members[others[0]].client().put("a", "")
-    });
-    // Without answers of its peers, the former leader cannot learn of the new one.
-    others.iter().for_each(|other| cluster.members[*other].pause());
-    cluster.members[former].resume();
-    let renewal =
-        etcdctl.attempt(&["lease", "keep-alive", "--once", &lease, "--command-timeout=2s"]);
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    let cut = cluster.path().join("cut");
+    set_faults(&mut cluster, 0, &[&format!("FAULT_CUT_BY={}", cut.display())]);
+    cluster.start_all();
+    cluster.make_leader(0);
+    let lease = grant(&cluster);
+    let [former, other] = [0, 1].map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]));
+    let renew = || former.attempt(&["lease", "keep-alive", "--once", &lease]);
+    eventually(PATIENCE, "a renewal", renew);
+    cluster.members[0].pause();
+    // Without its peers' messages, the former leader cannot learn of the new one.
+    fs::write(&cut, "").expect("the folder is writable");
+    eventually(PATIENCE, "a put at another leader", || other.attempt(&["put", "a", ""]));
+    other.patient().run(&["lease", "revoke", &lease]);
+    cluster.members[0].resume();
+    let renewal = renew();
     assert!(renewal.is_err(), "{renewal:?}");
 }

@@ -2,6 +2,7 @@
 
 use integration::{Cluster, Load, Missing, PATIENCE, Release, Server, eventually, skip};
 
+use crate::doctor::Report;
 use crate::exchange::has_placeholder;
 
 /// The number of writes before, between and after the steps.
@@ -44,6 +45,9 @@ fn upgrade(release: Release) {
         if position == 0 {
             let refusal = etcdctl.attempt(&["upgrade", "finish"]).expect_err("two members are old");
             assert!(refusal.contains("runs an older release"), "{refusal}");
+            // Whichever member is asked first, the upgraded one answers.
+            let all = cluster.own_etcdctl();
+            (0..4).for_each(|_| assert!(all.run(&["upgrade", "status"]).contains("upgrade it")));
         }
     }
     let status = etcdctl.run(&["upgrade", "status"]);
@@ -63,7 +67,7 @@ fn upgrade(release: Release) {
             cluster.check_same_data_so_far();
         }
     }
-    eventually(PATIENCE, "the end of the upgrade", || etcdctl.attempt(&["upgrade", "finish"]));
+    Report::wait_for(&etcdctl, &[], &["upgrade-unfinished"]).follow("upgrade-unfinished", "finish");
     for member in &mut cluster.members {
         let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
         eventually(PATIENCE, "the placeholder", is_protected);

@@ -82,7 +82,10 @@ fn run(release: &str, seed: u64, steps: usize) {
         }
     }
     assert!(written > 0, "no transaction has succeeded");
-    eventually(PATIENCE, "equal states", || etcdctl.attempt(&["migrate", "status"]));
+    eventually(PATIENCE, "equal states", || {
+        let status = etcdctl.output(&["migrate", "status"], "");
+        if status.status.success() { Ok(()) } else { Err(format!("{status:?}")) }
+    });
 }
 
 struct Careless {

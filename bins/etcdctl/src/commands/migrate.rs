@@ -85,6 +85,7 @@ fn check(call: &Call) -> Result<(), Failure> {
         findings.iter().try_for_each(|one| line(&format!("{}: {}", one.severity, one.text)))?;
         match problems {
             0 => line("ready to migrate")?,
+            1 => line("not ready: 1 problem")?,
             count => line(&format!("not ready: {count} problems"))?,
         }
     }
@@ -148,6 +149,7 @@ fn prepare(call: &Call) -> Result<(MigrateOptions, Format), Failure> {
     }
     let mut options = MigrateOptions::default();
     (options.tls, options.page_timeout) = (settings.tls.clone(), settings.command_timeout);
+    options.etcdctl_flags = settings.shown_flags();
     if settings.is_command_timeout_set {
         options.work_timeout = settings.command_timeout;
     }

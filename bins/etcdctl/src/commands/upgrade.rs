@@ -86,9 +86,11 @@ fn as_text(status: &StatusResponse) -> String {
         };
         [format!("{:x}", member.id), member.name.escape_debug().to_string(), release, level]
     };
+    let has_all = status.members.iter().all(|member| !member.release.is_empty());
     let next = match (status.obstacles.is_empty(), status.waiting.is_empty()) {
         (false, _) => status.obstacles.join("; ").replace(char::is_control, " "),
-        (true, true) => "nothing".to_owned(),
+        (true, true) if has_all => "nothing".to_owned(),
+        (true, true) => "repeat this command when all members answer".to_owned(),
         (true, false) => "`etcdctl upgrade finish`; until then, each member can go back".to_owned(),
     };
     let waiting: String = status.waiting.iter().map(|one| format!("waiting: {one}\n")).collect();

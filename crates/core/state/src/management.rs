@@ -88,7 +88,8 @@ pub(crate) fn open(view: &dyn View) -> Result<Auth, Fault> {
         Ok(())
     })?;
     let auth = Auth::open(enabled, revision, users, roles);
-    auth.ok_or_else(|| damaged(AUTH_USERS, "a name is not UTF-8"))
+    let what = "a name is not UTF-8; if etcd has stored it, delete that user or role with etcd";
+    auth.ok_or_else(|| damaged(AUTH_USERS, what))
 }
 
 fn store(tables: &mut Overlay, change: Change) {

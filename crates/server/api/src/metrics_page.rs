@@ -75,8 +75,10 @@ pub(crate) async fn metrics_text(service: &Service) -> String {
     }
     service.more_metrics.iter().for_each(|show| show(&mut page));
     service.monitor.show(&mut page);
-    if !service.hides_tenants {
-        service.tenants.show(&service.handle.published().limits().list(), &mut page);
+    let limits = service.handle.published().limits().list();
+    match service.hides_tenants {
+        true => service.tenants.show_totals(&limits, &mut page),
+        false => service.tenants.show(&limits, &mut page),
     }
     service.facts.show(&mut page);
     add_process(&mut page);

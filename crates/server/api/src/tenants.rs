@@ -120,6 +120,16 @@ impl Tenants {
         }
     }
 
+    /// Adds the refusals of all these limits together, without prefixes and names.
+    pub(crate) fn show_totals(&self, limits: &LimitList, page: &mut Page) {
+        self.retain(limits);
+        page.add("etcdd_quota_refusals_total", &[], self.refusals.lock().values().sum::<u64>());
+        let of_users = limits.users.iter().map(|limit| {
+            self.with_counts(&limit.user, |one| one.refused_requests + one.refused_watchers)
+        });
+        page.add("etcdd_user_refusals_total", &[], of_users.sum::<u64>());
+    }
+
     #[cold]
     fn refuse_write(&self, quota: &PrefixQuota) -> Status {
         *self.refusals.lock().entry(quota.prefix.clone()).or_default() += 1;

@@ -32,6 +32,7 @@ use crate::{ChosenStores, Error, LogSite};
 
 pub use self::note::PartNames;
 pub(crate) use self::note::{FILE as NOTE, IN_JOURNAL};
+pub use self::owner::shell_word;
 pub(crate) use self::owner::{COMMITTED, CONVERTING, LEAVING, Owner, write_placeholder};
 pub(crate) use home::sync_names as sync_directory;
 

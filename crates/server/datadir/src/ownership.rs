@@ -8,21 +8,24 @@ use std::path::Path;
 use crate::Error;
 use crate::directory::refused;
 
-/// If root runs this program, gives root's files below `directory/member` to the owner of that
-/// folder. Engines create files whenever they are opened.
+/// If root runs this program, gives root's files below `directory/member` and below a separate
+/// `wal_dir` to the owners of these folders. Engines create files whenever they are opened.
 ///
 /// # Errors
 ///
 /// When a file cannot be read or changed.
-pub fn return_to_owner(directory: &Path) -> Result<(), Error> {
-    let member = directory.join("member");
-    match fs::metadata(&member) {
-        Ok(owner) if owner.uid() != 0 && rustix::process::geteuid().is_root() => {
-            give(&member, &owner).map_err(|error| refused("changing the owner of", &member, &error))
-        }
+pub fn return_to_owner(directory: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
+    for folder in [&*directory.join("member")].into_iter().chain(wal_dir) {
         // The tool has reported a missing directory.
-        _ => Ok(()),
+        if let Ok(owner) = fs::metadata(folder)
+            && owner.uid() != 0
+            && rustix::process::geteuid().is_root()
+        {
+            give(folder, &owner)
+                .map_err(|error| refused("changing the owner of", folder, &error))?;
+        }
     }
+    Ok(())
 }
 
 /// A symbolic link and a second name of a file can lead out of the directory, so neither is given.

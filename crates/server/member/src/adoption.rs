@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datadir::etcd::{Adoption, Others, adopt_beside, former_files};
-use datadir::throttled;
+use datadir::{shell_word, throttled};
 use host::Handle;
 use listen::{Bound, Ports};
 use state::{Level, Member};
@@ -77,7 +77,7 @@ pub(crate) async fn convert(
     for folder in converted.map_err(|error| failed(&error))?? {
         info!(
             "path" = %folder.display(),
-            "remove-with" = format!("etcdutl cleanup --data-dir {}", config.data_dir.display()),
+            "remove-with" = format!("etcdutl cleanup --data-dir {}", shell_word(&config.data_dir)),
             "etcd's files from before the conversion are kept; they lack all later writes"
         );
     }

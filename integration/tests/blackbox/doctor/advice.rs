@@ -2,20 +2,16 @@
 
 use std::fs;
 
-use harness::output;
-use integration::{Cluster, Member, PATIENCE, Server, Tools, eventually};
+use harness::{output, own_host};
+use integration::{
+    Cluster, Member, PATIENCE, Server, Tools, User, eventually, free_address, succeed,
+};
 
-use super::data::{QUOTA, fill_quota};
-use super::{Report, shell};
+use super::data::{QUOTA, fill_quota, put_large};
+use super::members::set_faults;
+use super::{Report, paste, restart, shell};
 use crate::migration::put;
 use crate::secured::Certificates;
-
-/// Restarts a member as a command `etcdd ... FLAGS` says. `fill` replaces the placeholders.
-fn restart(member: &mut Member, command: &str, fill: impl Fn(&str) -> String) {
-    let flags = command.strip_prefix("etcdd ... ").unwrap_or_else(|| panic!("{command}"));
-    flags.split(' ').for_each(|flag| member.add_flag(fill(flag)));
-    member.restart();
-}
 
 #[test]
 fn a_full_cluster_with_a_member_down_recovers_in_both_ways_and_no_other_is_changed() {
@@ -41,9 +37,7 @@ fn a_full_cluster_with_a_member_down_recovers_in_both_ways_and_no_other_is_chang
     fill_quota(&mut client);
     let report = Report::wait_for(&etcdctl, &[], &["alarm-nospace"]);
     cluster.members[2].start();
-    for member in &mut cluster.members {
-        restart(member, report.commands("alarm-nospace")[0], str::to_owned);
-    }
+    report.restart_all("alarm-nospace", "--quota-backend-bytes", &mut cluster);
     report.follow("alarm-nospace", "alarm disarm");
     put(&cluster.members[0], "afterwards");
     Report::wait_for(&etcdctl, &[], &["!alarm-nospace", "!member-down", "!settings-differ"]);
@@ -54,25 +48,24 @@ fn a_full_cluster_with_a_member_down_recovers_in_both_ways_and_no_other_is_chang
 fn peers_move_to_tls_while_all_members_serve() {
     let (mut cluster, certificates) = (Cluster::start(3), Certificates::new());
     let etcdctl = cluster.own_etcdctl();
-    let fill = |name: String, url: String| {
-        let files = certificates.of_member(&name);
-        move |flag: &str| match flag.strip_suffix("FILE") {
-            Some(name) => files.iter().find(|own| own.starts_with(name)).expect(flag).clone(),
-            None => flag.replace("ADDRESS:PORT", url.trim_start_matches("http://")),
-        }
+    let restart = |member: &mut Member, command: &str| {
+        let files = certificates.of_member(&member.name);
+        let fill = |word: &str| match word.strip_suffix("FILE") {
+            Some(name) => files.iter().find(|own| own.starts_with(name)).expect(word).clone(),
+            None => word.replace("ADDRESS:PORT", member.peer_url.trim_start_matches("http://")),
+        };
+        let command = command.split(' ').map(fill).collect::<Vec<_>>().join(" ");
+        restart(member, &command);
     };
     let report = Report::wait_for(&etcdctl, &[], &["peers-without-tls"]);
     for member in &mut cluster.members {
-        let fill = fill(member.name.clone(), member.peer_url.clone());
-        restart(member, report.commands("peers-without-tls")[0], fill);
+        restart(member, report.commands("peers-without-tls")[0]);
     }
     for position in 0..3 {
         let report = Report::wait_for(&etcdctl, &[], &["peers-without-tls", "!member-down"]);
         report.follow("peers-without-tls", "member update");
         cluster.members.iter().for_each(|member| put(member, "updated"));
-        let member = &mut cluster.members[position];
-        let fill = fill(member.name.clone(), member.peer_url.clone());
-        restart(member, report.commands("peers-without-tls")[2], fill);
+        restart(&mut cluster.members[position], report.commands("peers-without-tls")[2]);
         cluster.members.iter().for_each(|member| put(member, "moved"));
     }
     Report::wait_for(&etcdctl, &[], &["!peers-without-tls", "!member-isolated", "!member-down"]);
@@ -86,6 +79,8 @@ fn a_backup_without_its_file_or_of_another_cluster_is_none() {
     for _ in 0..2 {
         Report::wait_for(&etcdctl, &[&flag], &["backup-missing"]).follow("backup-missing", "save");
         Report::wait_for(&etcdctl, &[&flag], &["!backup-missing"]);
+        let old = [flag.as_str(), "--threshold=backup-age=1ms"];
+        Report::wait_for(&etcdctl, &old, &["backup-old"]).follow("backup-old", "save");
         Report::wait_for(&other.own_etcdctl(), &[&flag], &["backup-missing"]);
         let files =
             fs::read_dir(&target).expect("it exists").map(|file| file.expect("it is read").path());
@@ -108,6 +103,165 @@ fn a_full_prefix_is_found_and_a_flag_hides_its_name() {
     cluster.members[0].restart();
     let (_, page) = eventually(PATIENCE, "the metrics", || cluster.client().page("metrics"));
     assert!(page.contains("etcdd_build_info") && !page.contains("/team/"), "{page}");
+    etcdctl.wait_for_refusal(&["put", "/team/a", "1"], "quota of prefix");
+    let report = Report::wait_for(&etcdctl, &[], &["requests-refused m0"]);
+    paste(&report.command("requests-refused", "quota set", &[("PREFIX", "/team/"), ("KEYS", "1")]));
+    etcdctl.run(&["put", "/team/a", "1"]);
+}
+
+#[test]
+fn history_quota_settings_and_authentication_are_mended_with_a_member_down() {
+    const LOW: &str = "--threshold=history-revisions=10,quota-percent=20,prefix-size=500kB";
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[QUOTA, "--bcrypt-cost=4"]);
+    cluster.members[0].add_flag("--max-txn-ops=100".to_owned());
+    cluster.start_all();
+    let mut etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    let differing = Report::wait_for(&etcdctl, &[], &["settings-differ m0"]);
+    cluster.members[2].kill();
+    put_large(&mut cluster.members[0].client());
+    let write =
+        |cluster: &Cluster, count| (0..count).for_each(|_| put(&cluster.members[0], "kept"));
+    write(&cluster, 20);
+    let found = ["history-uncompacted", "large-prefix", "quota-filling"];
+    let report = Report::wait_for(&etcdctl, &[LOW], &found);
+    assert!(report.follow("large-prefix", " du ").contains("large/"));
+    report.follow("history-uncompacted", " compaction ");
+    Report::wait_for(&etcdctl, &[LOW], &["!history-uncompacted"]);
+    write(&cluster, 60);
+    let report = Report::wait_for(&etcdctl, &[LOW], &found);
+    report.restart_all("history-uncompacted", "--auto-compaction-retention", &mut cluster);
+    Report::wait_for(&etcdctl, &[LOW], &["!history-uncompacted", "quota-filling"]);
+    report.follow("quota-filling", " compaction ");
+    report.restart_all("quota-filling", "--quota-backend-bytes", &mut cluster);
+    differing.restart_all("settings-differ", "--max-txn-ops", &mut cluster);
+    let report = Report::wait_for(&etcdctl, &[LOW], &["!quota-filling", "!settings-differ"]);
+
+    report.follow("auth-disabled", "user add");
+    report.follow("auth-disabled", "auth enable");
+    etcdctl.flags.push("--user=root:root".to_owned());
+    Report::wait_for(&etcdctl, &[], &["!auth-disabled", "member-down m2"]);
+    assert_eq!(etcdctl.json(&["get", "", "--prefix", "--keys-only"])["count"], 11);
+}
+
+#[test]
+fn a_user_s_limit_is_raised() {
+    let cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
+    let mut etcdctl = cluster.own_etcdctl();
+    for line in ["user add root:root", "user add u:u", "user grant-role u root", "auth enable"] {
+        etcdctl.run(&line.split(' ').collect::<Vec<_>>());
+    }
+    let mut user = cluster.client().with_user(Some(User("u")));
+    etcdctl.flags.push("--user=root:root".to_owned());
+    etcdctl.run(&["limit", "set", "u", "--requests-per-second=1"]);
+    eventually(PATIENCE, "a refusal", || user.put("a", "").err().ok_or("it was served"));
+    let report = Report::wait_for(&etcdctl, &[], &["requests-refused m0"]);
+    assert!(report.follow("requests-refused", "limit list").contains('u'));
+    paste(&report.command("requests-refused", "limit set", &[("USER", "u"), ("RATE", "100000")]));
+    (0..20).for_each(|_| assert!(user.put("a", "").is_ok()));
+}
+
+#[test]
+fn a_lost_member_is_replaced_and_a_lost_quorum_is_forced() {
+    let mut cluster = Cluster::start(3);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    put(&cluster.members[0], "kept");
+    cluster.members[2].kill();
+    cluster.members[2].wipe();
+    let report = Report::wait_for(&etcdctl, &[], &["member-down m2", "no-fault-tolerance"]);
+    let health = output(&mut shell(report.commands("no-fault-tolerance")[0]), "", PATIENCE);
+    assert!(String::from_utf8_lossy(&health.stderr).contains("is unhealthy"), "{health:?}");
+    report.follow("member-down", "member remove");
+
+    let new = [("NAME", "m2"), ("URL", &cluster.members[2].peer_url.clone())];
+    for (finding, is_wanted) in [("no-fault-tolerance", false), ("even-voters", true)] {
+        let report = Report::wait_for(&etcdctl, &[], &[finding, "!member-unstarted"]);
+        paste(&report.command(finding, "member add", &new));
+        let report = Report::wait_for(&etcdctl, &[], &["member-unstarted"]);
+        match is_wanted {
+            true => restart(&mut cluster.members[2], report.commands("member-unstarted")[0]),
+            false => drop(report.follow("member-unstarted", "member remove")),
+        }
+    }
+    Report::wait_for(&etcdctl, &[], &["even-voters", "!member-unstarted", "!member-down"])
+        .follow("even-voters", "member promote");
+    Report::wait_for(&etcdctl, &[], &["!even-voters", "!no-fault-tolerance"]);
+
+    cluster.members[1..].iter_mut().for_each(Member::kill);
+    let report = Report::wait_for(&etcdctl, &["--command-timeout=1s"], &["quorum-lost"]);
+    report.restart_all("quorum-lost", "--force-new-cluster", &mut cluster);
+    Report::wait_for(&etcdctl, &[], &["!quorum-lost", "!member-down"]);
+    assert!(etcdctl.run(&["get", "kept"]).starts_with("kept"));
+}
+
+#[test]
+fn a_wrong_peer_url_is_corrected() {
+    let mut cluster = Cluster::start(3);
+    let (etcdctl, id) = (cluster.own_etcdctl().to(&cluster.endpoints()[..1]), cluster.member_id(2));
+    let (id, wrong) = (format!("{id:x}"), format!("--peer-urls=http://{}", free_address()));
+    eventually(PATIENCE, "an update", || etcdctl.attempt(&["member", "update", &id, &wrong]));
+    for member in &mut cluster.members[..2] {
+        put(member, "updated");
+        member.kill();
+    }
+    cluster.start_all();
+    let report = Report::wait_for(&etcdctl, &["--command-timeout=1s"], &["member-isolated m2"]);
+    assert!(report.follow("member-isolated", "endpoint status").contains("no leader"));
+    let right = [("URL", cluster.members[2].peer_url.as_str())];
+    paste(&report.command("member-isolated", "member update", &right));
+    put(&cluster.members[2], "it serves");
+}
+
+#[test]
+fn a_slow_disk_gets_longer_timers_or_is_left() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &["--heartbeat-interval=20"]);
+    set_faults(&mut cluster, 0, &["FAULT_SYNC_MS=70"]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl();
+    let examine = |cluster: &Cluster, pattern| {
+        (0..12).for_each(|_| put(&cluster.members[0], "kept"));
+        Report::wait_for(&etcdctl, &[], &[pattern])
+    };
+    let report = examine(&cluster, "slow-syncs m0");
+    report.restart_all("slow-syncs", "--heartbeat-interval", &mut cluster);
+    examine(&cluster, "!slow-syncs");
+
+    cluster.terminate(0);
+    let [old, new] = [cluster.members[0].data_dir.clone(), cluster.path().join("fast")];
+    let [old, new] = [&old, &new].map(|path| path.to_str().expect("the path is text"));
+    let places = [("DATA_DIRECTORY", old), ("NEW_DIRECTORY", new)];
+    paste(&report.command("slow-syncs", "mv ", &places));
+    restart(&mut cluster.members[0], &report.command("slow-syncs", "--wal-dir", &places));
+    assert_eq!(etcdctl.json(&["get", "kept"])["kvs"][0]["version"], 24);
+}
+
+#[test]
+fn a_certificate_is_issued_again() {
+    const KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    let mut cluster = Cluster::prepare_secured(Server::under_test(), 1, &["--peer-auto-tls"]);
+    let folder = cluster.path().to_owned();
+    let run = |line: &str| succeed(shell(line).current_dir(&folder));
+    run(&format!(
+        "openssl req -x509 {KEY} -subj /CN=ca -days 900 -keyout ca.key -out ca.pem && \
+         openssl req {KEY} -subj /CN=m0 -addext subjectAltName=IP:{} -keyout m.key -out m.csr && \
+         openssl x509 -req -in m.csr -CA ca.pem -CAkey ca.key -copy_extensions copy -days 1 \
+         -out m.pem",
+        own_host()
+    ));
+    let flag = |name: &str, file: &str| format!("--{name}={}", folder.join(file).display());
+    cluster.members[0].add_flag(flag("cert-file", "m.pem"));
+    cluster.members[0].add_flag(flag("key-file", "m.key"));
+    cluster.start_all();
+    let mut etcdctl = cluster.own_etcdctl();
+    etcdctl.flags.push(flag("cacert", "ca.pem"));
+    let files = [
+        ("REQUEST", "m.csr"),
+        ("CA_KEY", "ca.key"),
+        (" CA ", " ca.pem "),
+        ("CERTIFICATE", "m.pem"),
+    ];
+    let report = Report::wait_for(&etcdctl, &[], &["certificate-expiry m0"]);
+    run(&report.command("certificate-expiry", "openssl", &files));
+    Report::wait_for(&etcdctl, &[], &["!certificate-expiry"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use integration::{Client, Cluster, Load, Missing, PATIENCE, Server, Tools, eventually, skip};
 use rustix::process::geteuid;
 
-use super::Report;
+use super::{Report, paste};
 use crate::disk_full::Disk;
 use crate::repair::{CHECK, restored};
 
@@ -74,7 +74,12 @@ fn a_disk_with_little_free_space_is_found() {
     let (etcdctl, flags) = (cluster.own_etcdctl(), ["--threshold=disk-free=100MB"]);
     Report::wait_for(&etcdctl, &flags, &["!disk-filling"]);
     disk.fill();
-    Report::wait_for(&etcdctl, &flags, &["disk-filling m0"]);
+    let report = Report::wait_for(&etcdctl, &flags, &["disk-filling m0"]);
+    let directory = cluster.members[0].data_dir.to_str().expect("the path is text");
+    let usage = paste(&report.command("disk-filling", "df", &[("DATA_DIRECTORY", directory)]));
+    assert!(usage.contains("tmpfs"), "{usage}");
+    disk.make_room();
+    Report::wait_for(&etcdctl, &flags, &["!disk-filling"]);
 }
 
 #[test]
@@ -94,8 +99,19 @@ fn a_member_with_other_data_is_found_and_repaired() {
     Report::wait_for(&etcdctl, &[], &["!hashes-differ", "!alarm-corrupt"]);
 }
 
+#[test]
+fn different_hashes_are_repaired_without_an_alarm() {
+    let mut cluster = restored([1, 0, 0], &[]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
+    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "other", "value"]));
+    Report::wait_for(&etcdctl, &[], &["hashes-differ m0"]).follow("hashes-differ", "repair");
+    cluster.check_same_data();
+    assert_eq!(etcdctl.run(&["get", "key"]), "key\n0\n");
+}
+
 /// Fills a quarter of the quota with keys below `large/`.
-fn put_large(client: &mut Client) {
+pub(super) fn put_large(client: &mut Client) {
     let value = "x".repeat(VALUE_BYTES);
     for number in 0..10 {
         eventually(PATIENCE, "a put", || client.put(&format!("large/{number}"), &value));

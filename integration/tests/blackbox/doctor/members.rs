@@ -66,7 +66,10 @@ fn changes_of_leader_and_an_isolated_member_are_found() {
 
     fs::write(&cut, "").expect("the file can be written");
     let isolated = ["member-isolated m2", "!member-down", "!quorum-lost"];
-    Report::wait_for(&etcdctl, &[IMPATIENT], &isolated);
+    let report = Report::wait_for(&etcdctl, &[IMPATIENT], &isolated);
+    fs::remove_file(&cut).expect("the file can be removed");
+    report.restart_all("leader-changes", "--election-timeout", &mut cluster);
+    Report::wait_for(&etcdctl, &[], &["!leader-changes", "!member-isolated", "!settings-differ"]);
 }
 
 #[test]
@@ -89,10 +92,13 @@ fn a_wrong_clock_a_slow_disk_a_slow_network_and_other_settings_are_found() {
     Report::wait_for(&etcdctl, &flags, &["slow-syncs m2"]);
     // A member that is only slow can catch up between the two samples.
     fs::write(&stall, "").expect("the file can be written");
-    Report::wait_for(&etcdctl, &flags, &["member-behind m2"]);
+    let report = Report::wait_for(&etcdctl, &flags, &["member-behind m2"]);
+    assert!(report.follow("member-behind", "status").contains(&cluster.endpoints()[2]));
     fs::remove_file(&stall).expect("the file can be removed");
     load.finish();
-    Report::wait_for(&etcdctl, &flags, &["slow-round-trips m2", "!member-behind"]);
+    let report = Report::wait_for(&etcdctl, &flags, &["slow-round-trips m2", "!member-behind"]);
+    report.restart_all("slow-round-trips", "--election-timeout", &mut cluster);
+    Report::wait_for(&etcdctl, &[], &["!slow-round-trips", "!settings-differ"]);
 }
 
 #[test]
@@ -108,13 +114,14 @@ fn other_settings_of_etcd_and_an_unfinished_migration_are_found() {
 
     cluster.members[1].restart_as(Server::under_test());
     let mixed = ["settings-differ", "versions-differ", "migration-unfinished", "!hashes-differ"];
-    Report::wait_for(&etcdctl, &[], &mixed).check_mentions("settings-differ", "max-txn-ops");
+    let report = Report::wait_for(&etcdctl, &[], &mixed);
+    report.check_mentions("settings-differ", "max-txn-ops");
+    assert!(report.follow("versions-differ", "migrate status").contains("(m0) with etcdd"));
 
     cluster.members[0].add_flag("--max-txn-ops=200".to_owned());
     cluster.members[0].restart_as(Server::under_test());
     let moved = ["!settings-differ", "!versions-differ", "migration-unfinished"];
-    Report::wait_for(&etcdctl, &[], &moved);
-    eventually(PATIENCE, "migrate finish", || etcdctl.attempt(&["migrate", "finish"]));
+    Report::wait_for(&etcdctl, &[], &moved).follow("migration-unfinished", "migrate finish");
     Report::wait_for(&etcdctl, &[], &["!migration-unfinished"]);
 }
 

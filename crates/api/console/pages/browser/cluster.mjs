@@ -1,10 +1,12 @@
 // The cluster that the Rust test has started, as other clients than the console use it.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
+import { dirname } from "node:path";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
+import { promisify } from "node:util";
 
 export const ENDPOINTS = variable("ENDPOINTS").split(",");
 
@@ -39,6 +41,17 @@ export async function etcdctl(args, input) {
   const [output, errors] = await Promise.all(ended);
   assert.equal(child.exitCode, 0, `etcdctl ${args.join(" ")}: ${errors}`);
   return String(output).trimEnd();
+}
+
+/**
+ * Pastes a line into a shell that has no other hint of the cluster. It must succeed.
+ * @param {string} line
+ */
+export async function paste(line) {
+  const env = { PATH: `${dirname(variable("ETCDCTL"))}:/usr/bin:/bin` };
+  const login = ROOT_PASSWORD ? { ETCDCTL_PASSWORD: ROOT_PASSWORD } : {};
+  const options = { env: { ...env, ...login, ETCDCTL_COMMAND_TIMEOUT: "30s" } };
+  await promisify(execFile)("bash", ["-c", line], options);
 }
 
 /** @param {Record<string, string> | [string, string][]} values */

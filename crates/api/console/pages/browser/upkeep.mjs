@@ -1,7 +1,7 @@
 // The changes of users, roles and members.
 
 import assert from "node:assert/strict";
-import { ENDPOINTS, etcdctl } from "./cluster.mjs";
+import { ENDPOINTS, etcdctl, paste } from "./cluster.mjs";
 import { button, click, eventually, see } from "./session.mjs";
 
 /** @import { Page } from "playwright-core" */
@@ -26,6 +26,17 @@ export const upkeep = {
     await see(page, "This user has no role");
     await act(page, "Delete user", "Delete");
     assert.doesNotMatch(await etcdctl(["user", "list"]), /bob/);
+  },
+
+  async "the commands of dialogs work in a shell"(session) {
+    const [page, name] = [await session.open("users"), "it's $HOME"];
+    const dialog = page.getByRole("dialog");
+    await click(page, "Add role");
+    await dialog.getByLabel("Name", { exact: true }).fill(name);
+    await see(dialog, /HOME/);
+    await paste(await dialog.locator(".command code").innerText());
+    assert.ok((await etcdctl(["role", "list"])).split("\n").includes(name));
+    await etcdctl(["role", "delete", name]);
   },
 
   async "members are added and removed, and the leader is moved"(session) {

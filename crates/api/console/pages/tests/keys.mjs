@@ -8,7 +8,7 @@ import { isSecret } from "../src/keys/kubernetes";
 import { swapScript } from "../src/keys/kv";
 import { levelsOf } from "../src/keys/place";
 import { clip, covers, ofKey, ofPrefix, rangeFields } from "../src/keys/ranges";
-import { canPass, commandLine, withFlags } from "../src/ui/command";
+import { canPass, commandLine, withFlags, withFlagsInText } from "../src/ui/command";
 import { pauseAfter, queueNames } from "../src/usage/lease";
 
 const encoded = (text) => toBase64(fromText(text));
@@ -107,6 +107,10 @@ test("commands get the flags of the cluster, but keep their own endpoints", () =
   assert.equal(withFlags(flags, "etcdctl x --endpoints=c"), "etcdctl --user=u x --endpoints=c");
   assert.equal(withFlags(flags, "etcdctl x && etcdctl y"), `${start} x && ${start} y`);
   assert.equal(withFlags(flags, "etcdctl du '&& etcdctl '"), `${start} du '&& etcdctl '`);
+  assert.equal(
+    withFlagsInText(flags, "it's `etcdctl x && etcdctl y --endpoints=c`"),
+    `it's \`${start} x && etcdctl --user=u y --endpoints=c\``,
+  );
 });
 
 test("there is no command for an argument that a shell would cut", () => {

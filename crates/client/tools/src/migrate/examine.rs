@@ -11,7 +11,7 @@ use super::findings::{Facts, Finding, MemberFacts, Severity, V2Keys, findings};
 use super::progress::Progress;
 use super::survey::{MigrateError, MigrateOptions, Program, Survey, Surveyed};
 use crate::page;
-use crate::shell::{addressed, endpoints_flag};
+use crate::shell::addressed;
 
 /// Examines a running cluster, and says what to mend before its members are replaced. Some of them
 /// may run etcdd already.
@@ -41,9 +41,8 @@ pub async fn check(
         free_bytes: options.free_bytes,
         kept_free_bytes: options.kept_free_bytes,
     });
-    let flags = [endpoints_flag(&survey.endpoints)];
     for finding in found.iter_mut().filter(|finding| finding.severity == Severity::Problem) {
-        finding.text = addressed(&finding.text, &flags);
+        finding.text = addressed(&finding.text, &survey.flags);
     }
     Ok(found)
 }

@@ -291,8 +291,11 @@ fn peer_urls(members: &[MemberFacts]) -> Vec<Finding> {
         let urls = &member.listed.peer_urls;
         let is_usable = Urls::parse(urls).is_ok_and(|urls| !urls.iter().any(Url::is_quic));
         (!is_usable).then(|| {
-            let called = member.called();
-            problem(format!("{called} has the peer URLs {urls:?}: run `etcdctl member update`"))
+            let (called, id) = (member.called(), member.listed.id);
+            problem(format!(
+                "{called} has the peer URLs {urls:?}: run `etcdctl member update {id:x} \
+                 --peer-urls=URL`"
+            ))
         })
     };
     members.iter().filter_map(finding).collect()
@@ -304,7 +307,10 @@ fn space(facts: &Facts) -> Finding {
     let needed = largest.saturating_mul(COPIES).saturating_add(facts.kept_free_bytes);
     let needs = format!("each member needs {} of free disk space", format_size(needed));
     match facts.free_bytes {
-        None => warning(format!("{needs}: --data-dir checks that on the member's machine")),
+        None => warning(format!(
+            "{needs}, beside a reserve that depends on the disk: --data-dir checks both on the \
+             member's machine"
+        )),
         Some(free) if free >= needed => ok(format!("{needs}, and this has {}", format_size(free))),
         Some(free) => problem(format!(
             "{needs}, and this has only {}: free some, or compact and defragment",

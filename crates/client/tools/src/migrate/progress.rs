@@ -1,13 +1,11 @@
 //! How far the move of a cluster has come, and its next step.
 
-use std::slice;
-
 use client::Client;
 
 use super::hashes::hashes;
 use super::state::{self, odd_ones};
 use super::survey::{MigrateError, MigrateOptions, Program, Survey, Surveyed, called};
-use crate::shell::{addressed, endpoints_flag};
+use crate::shell::addressed;
 
 /// The next step in a closed cluster. Scripts may wait for these words.
 const NOTHING: &str = "nothing; to go back to etcd, run `etcdctl migrate reopen`";
@@ -26,8 +24,8 @@ pub struct Progress {
     pub differences: Vec<String>,
     /// A sentence for each error that a member reports, or that has prevented the comparison.
     pub problems: Vec<String>,
-    /// The flag that makes a command act on this cluster.
-    endpoints: String,
+    /// The flags that make a command act on this cluster.
+    flags: Vec<String>,
 }
 
 /// Which programs can be members of a cluster.
@@ -99,11 +97,7 @@ impl Progress {
     #[must_use]
     pub fn next_step(&self) -> String {
         let advice = self.advice();
-        if advice == NOTHING {
-            advice
-        } else {
-            addressed(&advice, slice::from_ref(&self.endpoints))
-        }
+        if advice == NOTHING { advice } else { addressed(&advice, &self.flags) }
     }
 
     fn advice(&self) -> String {
@@ -169,8 +163,8 @@ impl Progress {
                 is_leader: member.contact.as_ref().is_some_and(|one| one.status.leader == id),
             }
         });
-        let (revision, endpoints) = (hashes.revision, endpoints_flag(&survey.endpoints));
-        Ok(Self { state, revision, members: members.collect(), differences, problems, endpoints })
+        let (revision, flags) = (hashes.revision, survey.flags.clone());
+        Ok(Self { state, revision, members: members.collect(), differences, problems, flags })
     }
 
     /// Why the cluster must not be closed, as far as the comparison tells. The cluster itself
@@ -241,8 +235,8 @@ mod tests {
             is_leader: id == 1,
         };
         let state = ClusterState::Open("3.6".to_owned());
-        let (members, endpoints) = ((1..=3).map(member).collect(), "--endpoints=a".to_owned());
-        Progress { state, revision: 9, members, differences: vec![], problems: vec![], endpoints }
+        let (members, flags) = ((1..=3).map(member).collect(), vec!["--endpoints=a".to_owned()]);
+        Progress { state, revision: 9, members, differences: vec![], problems: vec![], flags }
     }
 
     #[test]

@@ -129,5 +129,7 @@ async fn accounts(client: &Client, has_status: bool) -> Result<Accounts, Error> 
         });
         roles.extend(names.iter().cloned().zip(permissions));
     }
+    // Up to 3.5, etcd shows the stored permissions of this role, and from 3.6 on, one for all keys.
+    roles.entry("root".to_owned()).and_modify(BTreeSet::clear);
     Ok(Accounts { status: status.map(|one| (one.enabled, one.auth_revision)), users, roles })
 }

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use client::{Client, Code, Consistency, Error, Reason};
 use futures_util::future::join_all;
-use proto::etcdserverpb::{Member, StatusResponse};
+use proto::etcdserverpb::{Member, MemberListResponse, StatusResponse};
 use proto::{MigrationAction, OUT_OF_SERVICE};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+
+use crate::shell::endpoints_flag;
 
 /// Enough for a member to hash 8 GiB.
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -27,6 +29,8 @@ pub struct MigrateOptions {
     pub free_bytes: Option<u64>,
     /// The free space that a member needs on that disk to accept writes.
     pub kept_free_bytes: u64,
+    /// The flags of the commands in remedies. If there are none, these name the client's endpoints.
+    pub etcdctl_flags: Vec<String>,
 }
 
 impl Default for MigrateOptions {
@@ -38,6 +42,7 @@ impl Default for MigrateOptions {
             tls: None,
             free_bytes: None,
             kept_free_bytes: 0,
+            etcdctl_flags: Vec::new(),
         }
     }
 }
@@ -58,6 +63,9 @@ pub enum MigrateError {
          the command when the compaction has ended"
     )]
     Compacting,
+    /// The member that has answered is out of service. The text is from its status.
+    #[error("{0}; repeat this command at another member")]
+    OutOfService(String),
     /// The cluster stays open, for these reasons.
     #[error("cannot finish: {0}")]
     CannotFinish(String),
@@ -113,8 +121,8 @@ pub(super) struct Survey {
     pub(super) etcdd: Option<Contact>,
     /// The version of etcd for which that member says that the cluster is open.
     pub(super) open: Option<String>,
-    /// The endpoints at which the cluster was found.
-    pub(super) endpoints: Vec<String>,
+    /// The flags that make a command act on this cluster.
+    pub(super) flags: Vec<String>,
 }
 
 pub(super) struct Surveyed {
@@ -148,12 +156,11 @@ struct MemberProgram {
 
 impl Survey {
     /// Asks all members for their status. Each one that answers counts as etcd.
-    pub(super) async fn take(client: &Client, options: &MigrateOptions) -> Result<Self, Error> {
-        let mut list = match client.members(Consistency::Linearizable).await {
-            // The cluster may have no quorum.
-            Err(Error::Deadline { .. }) => client.members(Consistency::Serializable).await?,
-            list => list?,
-        };
+    pub(super) async fn take(
+        client: &Client,
+        options: &MigrateOptions,
+    ) -> Result<Self, MigrateError> {
+        let mut list = list_members(client).await?;
         list.members.sort_by_key(|member| member.id);
         // The client's endpoints come last, because a proxy can stand for several members.
         let mut endpoints: Vec<String> = Vec::new();
@@ -168,7 +175,7 @@ impl Survey {
         let is_denied =
             |error: &&Error| matches!(error.reason(), Reason::PermissionDenied | Reason::UserEmpty);
         if let Some(error) = answers.iter().filter_map(|one| one.as_ref().err()).find(is_denied) {
-            return Err(error.clone());
+            return Err(error.clone().into());
         }
         let cluster = list.header.map(|header| header.cluster_id);
         let surveyed = |listed: Member| {
@@ -181,7 +188,11 @@ impl Survey {
             Surveyed { listed, program, contact: contact.cloned() }
         };
         let members = list.members.into_iter().map(surveyed).collect();
-        Ok(Self { members, etcdd: None, open: None, endpoints: client.endpoints().to_vec() })
+        let flags = match options.etcdctl_flags.is_empty() {
+            true => vec![endpoints_flag(client.endpoints())],
+            false => options.etcdctl_flags.clone(),
+        };
+        Ok(Self { members, etcdd: None, open: None, flags })
     }
 
     /// Looks for a member that runs etcdd, and takes the programs of all members from it.
@@ -238,6 +249,22 @@ pub(super) fn called(id: u64, name: &str) -> String {
 
 pub(super) fn decode<T: DeserializeOwned>(answer: &str) -> Result<T, MigrateError> {
     serde_json::from_str(answer).map_err(|error| MigrateError::Answer(error.to_string()))
+}
+
+async fn list_members(client: &Client) -> Result<MemberListResponse, MigrateError> {
+    let listed = client.members(Consistency::Linearizable).await;
+    // A member that is out of service refuses each attempt.
+    if matches!(listed, Err(Error::Deadline { last: Some(_) } | Error::Refused { .. }))
+        && let Ok(status) = client.status().await
+        && let Some(notice) = status.errors.iter().find(|error| error.starts_with(OUT_OF_SERVICE))
+    {
+        return Err(MigrateError::OutOfService(notice.replace(char::is_control, " ")));
+    }
+    match listed {
+        // The cluster may have no quorum.
+        Err(Error::Deadline { .. }) => Ok(client.members(Consistency::Serializable).await?),
+        listed => Ok(listed?),
+    }
 }
 
 async fn contact(

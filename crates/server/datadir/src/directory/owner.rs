@@ -1,5 +1,6 @@
 //! Which program a data directory belongs to, and the file that tells etcd.
 
+use std::borrow::Cow;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -114,7 +115,8 @@ pub(super) fn check_ours(root: &Path) -> Result<(), Error> {
         ),
         Owner::Leaving => format!(
             "the conversion of {shown} for etcd is not finished: run etcdutl convert --to etcd \
-             --data-dir {shown} again"
+             --data-dir {} again",
+            shell_word(root)
         ),
         Owner::Both => format!(
             "{shown} contains the data of etcdd, and a database of etcd in {member}/snap/db: if a \
@@ -125,6 +127,14 @@ pub(super) fn check_ours(root: &Path) -> Result<(), Error> {
             names.map(|names| names.engine).unwrap_or_default()
         ),
     }))
+}
+
+/// A path as one word of a command that an operator pastes into a shell.
+#[must_use]
+pub fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    // Only a zero byte cannot be quoted, and no path that exists has one.
+    shlex::try_quote(&text).map_or_else(|_| text.to_string(), Cow::into_owned)
 }
 
 /// Makes `member/snap/db` the placeholder, atomically and durably. This replaces a database.

@@ -107,12 +107,7 @@ impl Conversion {
             let target = Target::begin(&handover.new_root(), &[source.log()])?;
             let departure = Departure::open(&stopped, &source, &target, tell)?;
             if departure.published.open_version().is_none() {
-                return Err(Error::DataDir(format!(
-                    "the cluster of {} is closed, so etcd cannot run in it: start this member and \
-                     run etcdctl migrate reopen, or stop all members and convert each with \
-                     --output-dir",
-                    stopped.root.display()
-                )));
+                return Err(closed(&stopped.root, &departure.published));
             }
             let converted = departure.write(&*wal, &handover.new_root(), tell)?;
             target.finish_for_etcd()?;
@@ -264,11 +259,23 @@ fn check_no_v2(opened: &Opened, published: &Published, root: &Path) -> Result<()
         return Ok(());
     }
     Err(Error::DataDir(format!(
-        "{} cannot be converted: it has keys, directories, users or roles of the v2 API; delete \
-         them, or move without them by etcdutl snapshot save --data-dir and etcd's own etcdutl \
-         snapshot restore",
+        "{} cannot be converted: it has keys, directories, users or roles of the v2 API; start \
+         this member and delete them, or move without them by etcdutl snapshot save --data-dir and \
+         etcd's own etcdutl snapshot restore",
         root.display()
     )))
+}
+
+/// The refusal to convert a member of a closed cluster in place.
+fn closed(root: &Path, published: &Published) -> Error {
+    let members = published.members.current.values();
+    let urls: Vec<&str> = members.filter_map(|one| Some(&**one.client_urls.first()?)).collect();
+    Error::DataDir(format!(
+        "the cluster of {} is closed, so etcd cannot run in it: start this member and run `etcdctl \
+         migrate reopen --endpoints={}`, or stop all members and convert each with --output-dir",
+        root.display(),
+        urls.join(",")
+    ))
 }
 
 /// Fails if the state has quotas or limits of users, or if an entry after it changes them. etcd
@@ -285,8 +292,9 @@ fn check_no_limits(opened: &Opened, published: &Published, root: &Path) -> Resul
     }
     Err(Error::DataDir(format!(
         "{} cannot be converted: it has quotas or limits of users, which etcd does not know; \
-         remove them with etcdctl quota delete and etcdctl limit delete, or move without them by \
-         etcdutl snapshot save --data-dir and etcd's own etcdutl snapshot restore",
+         start this member and remove them with etcdctl quota delete and etcdctl limit delete, or \
+         move without them by etcdutl snapshot save --data-dir and etcd's own etcdutl snapshot \
+         restore",
         root.display()
     )))
 }

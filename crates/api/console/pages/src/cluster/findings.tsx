@@ -13,6 +13,7 @@ import {
   type Tone,
   useFlags,
   withFlags,
+  withFlagsInText,
 } from "../ui";
 import { fingerprint } from "./health";
 import { type Examination, useCluster } from "./state";
@@ -60,7 +61,7 @@ function Report({ report: { findings, facts, unchecked }, cluster }: Examination
             <Badge tone={TONES[finding.severity]}>{finding.severity}</Badge> {finding.summary}
           </summary>
           <Lines lines={finding.evidence} />
-          <p>{finding.advice}</p>
+          <p>{withFlagsInText(flags, finding.advice)}</p>
           {finding.remedy !== "" && <Copyable text={withFlags(flags, finding.remedy)} />}
         </details>
       ))}

@@ -45,13 +45,18 @@ export function commandLine(flags: string[], args: Arguments): string {
 
 /** Adds the flags to each `etcdctl` in a line of the shell, such as a remedy of `doctor`. */
 export function withFlags(flags: string[], line: string): string {
-  const kept = flags.filter(
-    (flag) => !flag.startsWith("--endpoints=") || !line.includes(" --endpoints="),
-  );
   // Quoted text, such as a key, is matched so that it stays as it is.
-  return line.replace(/\\.|'[^']*'|(?<=^|&& )etcdctl(?= )/g, (found) =>
-    found === "etcdctl" ? commandLine(kept, []) : found,
-  );
+  return line.replace(/\\.|'[^']*'|(?<=^|&& )etcdctl(?= )/g, (found, at: number) => {
+    if (found !== "etcdctl") return found;
+    const hasEndpoints = line.slice(at).split(" && ")[0]?.includes(" --endpoints=");
+    const kept = flags.filter((flag) => !hasEndpoints || !flag.startsWith("--endpoints="));
+    return commandLine(kept, []);
+  });
+}
+
+/** Adds the flags to the commands between the backticks of a text. */
+export function withFlagsInText(flags: string[], text: string): string {
+  return text.replace(/`([^`]*)`/g, (_, line: string) => `\`${withFlags(flags, line)}\``);
 }
 
 /** The `etcdctl` command with these arguments for this cluster. `input` is its standard input. */

@@ -66,9 +66,15 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
         };
         groups.add(version, member);
     }
-    let advice = "finish the upgrade or the downgrade, one member at a time";
+    let (advice, command) = match evidence.open_for {
+        Ok(Some(_)) => ("continue the move, one member at a time", "etcdctl migrate status"),
+        _ => (
+            "finish the upgrade or the downgrade, one member at a time",
+            "etcdctl endpoint status --cluster -w table",
+        ),
+    };
     let finding = groups.finding(Check::VersionsDiffer, "the members run different versions")?;
-    Some(finding.mend(advice, "etcdctl endpoint status --cluster -w table"))
+    Some(finding.mend(advice, command))
 }
 
 fn setting(evidence: &Evidence, name: &str) -> Option<Finding> {

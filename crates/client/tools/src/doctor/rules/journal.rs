@@ -11,7 +11,7 @@ use crate::doctor::survey::{Member, Survey};
 /// The evidence of a fault whose words are unknown.
 const SHOWN_IN_METRICS: &str = "its metric etcdd_journal_healthy is 0";
 
-/// After this many transactions, each write reads about 70 pages of old rows instead of 3.
+/// After this many transactions, a search for the journal's head reads about 70 pages instead of 3.
 const HELD_TRANSACTIONS_MAX: f64 = 5_000.0;
 
 /// Half of the default election timeout, in seconds. An idle leader writes that often.
@@ -44,7 +44,7 @@ fn slowness(evidence: &Evidence) -> Option<Finding> {
         |summary| Finding::new(Check::JournalSlow, Severity::Warning, summary).of([leader]);
     let held = metrics.value("etcdd_journal_held_transactions").unwrap_or_default();
     if held >= HELD_TRANSACTIONS_MAX {
-        let line = format!("its snapshot is {held} transactions old, and each write gets slower");
+        let line = format!("its snapshot is {held} transactions old, so the tables cannot shrink");
         let advice = "let it end, and run pg_dump on a standby";
         let command = "psql JOURNAL_URL -c 'SELECT pid, usename, application_name, \
                        age(backend_xmin) FROM pg_stat_activity'";
@@ -125,7 +125,7 @@ fn fault(kind: &str, severity: Severity) -> Finding {
     let (summary, advice, command) = match kind {
         "unreachable" => (
             "the journal's database cannot be reached",
-            "check the database and the network; writes resume by themselves",
+            "check the database, the network, and locks on its tables; writes resume by themselves",
             "pg_isready --dbname=JOURNAL_URL",
         ),
         "full" => (

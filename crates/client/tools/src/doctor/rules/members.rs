@@ -45,8 +45,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
 
 pub(super) fn quorum_lost<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
     let advice = "start the voters that are down, and check their network; only if a majority is \
-                  lost for good, stop all members and restart one with --force-new-cluster, which \
-                  loses the writes that it has not received";
+                  lost for good, stop all members and start one as `etcdd ... \
+                  --force-new-cluster`, which loses the writes that it has not received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
         .mend(advice, status_at(urls))
 }

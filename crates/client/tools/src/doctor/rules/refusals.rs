@@ -11,12 +11,18 @@ const FULL_SHARE: f64 = 0.9;
 pub(super) fn check(evidence: &Evidence, report: &mut Report) {
     let memory = restart(&evidence.now, "--memory-limit=SIZE");
     let limits = [
-        ("quota", "prefix", "a quota", "raise the quota, or delete keys", "etcdctl quota list"),
+        (
+            "quota",
+            "prefix",
+            "a quota",
+            "delete keys, or raise the quota with `etcdctl quota set PREFIX --keys=KEYS`",
+            "etcdctl quota list",
+        ),
         (
             "user",
             "user",
             "a user's limit",
-            "raise the limit, or slow the user down",
+            "slow the user down, or run `etcdctl limit set USER --requests-per-second=RATE`",
             "etcdctl limit list",
         ),
         ("memory", "purpose", "the memory limit", "raise it, one member at a time", &memory),
@@ -33,9 +39,11 @@ pub(super) fn check(evidence: &Evidence, report: &mut Report) {
             for series in refused {
                 let (who, count, value) = (member.label(), series.value, series.label(label));
                 lasts |= label == "prefix" && is_full(metrics, value);
-                lines.push(format!(
-                    "{who} has refused {count} since its start, for the {label} {value}"
-                ));
+                let whose = match value {
+                    "" => String::new(),
+                    value => format!(", for the {label} {value}"),
+                };
+                lines.push(format!("{who} has refused {count} since its start{whose}"));
             }
         }
         if !lines.is_empty() {

@@ -76,7 +76,8 @@ fn alarm(now: &Survey, alarm: &Alarm) -> Option<Finding> {
     let (id, member) = (alarm.member, now.member(alarm.member));
     let no_space = format!(
         "raise the quota, one member at a time, or enlarge a full disk, and run `{DISARM}`; or \
-         discard all history for good with `{} && {DISARM}`",
+         delete unused keys, which `etcdctl du` finds, and run doctor again; or free the space of \
+         all history for good with `{} && {DISARM}`",
         compact(now, newest_revision(now))
     );
     let (check, effect, advice, command) = match alarm.kind.as_str() {

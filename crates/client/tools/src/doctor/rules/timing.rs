@@ -98,9 +98,14 @@ fn syncs(
         compared(&syncs, heartbeat),
     ];
     let summary = format!("the disk of {} is slow", member.label());
-    let advice = "give its raft log a faster disk of its own, or raise the timers of all members";
+    let advice = format!(
+        "raise the timers of all members; or stop it, move its raft log to a faster disk with `mv \
+         -T DATA_DIRECTORY/member/wal NEW_DIRECTORY`, and start it as `{}`",
+        restart(&evidence.now, "--wal-dir=NEW_DIRECTORY")
+    );
+    let fitting = Duration::from_millis(syncs.mean_ms() as u64).max(heartbeat) * 2;
     let finding = Finding::new(Check::SlowSyncs, Severity::Warning, summary).of([member]);
-    Some(finding.because(lines).mend(advice, restart(&evidence.now, "--wal-dir=DIRECTORY")))
+    Some(finding.because(lines).mend(advice, slower_timers(&evidence.now, fitting)))
 }
 
 fn round_trips(

@@ -1,0 +1,177 @@
+//! Within the memory of a container, etcdd serves each request that etcd serves there.
+//!
+//! `ETCDD_CGROUP_MIB=128,256,512` selects the limits, and more keys. If no cgroup can be made,
+//! etcd's peak decides what it has served, and etcdd gets `--memory-limit`.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs, io, process, thread};
+
+use integration::{Client, Cluster, Member, PATIENCE, Server, Tools};
+use prost::Message;
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
+use tempfile::TempDir;
+use ureq::Agent;
+
+use crate::memory::{peak_bytes, put_keys};
+
+/// The keys of each step for each MiB of the limit. The last ones fill a quarter of it.
+const KEYS_PER_MIB: [usize; 4] = [40, 80, 160, 320];
+
+/// Three quarters of this are the lowest `--memory-limit`.
+const WITHOUT_CGROUP_MIB_MIN: usize = 344;
+
+type Call = fn(&str) -> Result<(), String>;
+
+const CALLS: [(&str, Call); 7] = [
+    ("large puts", |url| at_once(|| client(url).put("large", &"v".repeat(1_400_000)))),
+    ("range", |url| send(url, "Range", &range(SortOrder::None))),
+    ("sorted range", |url| send(url, "Range", &range(SortOrder::Descend))),
+    ("transaction", |url| {
+        let read = RequestOp { request: Some(Request::RequestRange(range(SortOrder::None))) };
+        send(url, "Txn", &TxnRequest { success: vec![read], ..TxnRequest::default() })
+    }),
+    ("ranges at once", |url| at_once(|| send(url, "Range", &range(SortOrder::None)))),
+    ("JSON", |url| post(url, "")),
+    ("sorted JSON", |url| post(url, r#","sort_target":"MOD","sort_order":"DESCEND""#)),
+];
+
+#[test]
+fn etcdd_serves_what_etcd_serves_within_the_same_memory() {
+    let (limits, steps) =
+        env::var("ETCDD_CGROUP_MIB").map_or(("128".to_owned(), 3), |limits| (limits, 4));
+    for limit in limits.split(',').map(|limit| limit.parse().expect("a limit is a number")) {
+        let mut etcd = Limited::start(&Server::at(Tools::installed().etcd_3_7()), limit);
+        let mut ours = Limited::start(Server::under_test(), limit);
+        let (mut stored, mut compared, mut refused) = (0, 0, Vec::new());
+        for keys in KEYS_PER_MIB.map(|keys| keys * etcd.limit_mib).into_iter().take(steps) {
+            let write = |url: &str| put_keys(&mut client(url), stored..keys);
+            if !etcd.serves(write) {
+                break;
+            }
+            write(&ours.member().client_url).expect("etcd has stored them");
+            for (name, call) in CALLS {
+                let (by_etcd, answer) = (etcd.serves(call), call(&ours.member().client_url));
+                let (limit, peak) = (ours.limit_mib, peak_bytes(ours.member()) >> 20);
+                println!(
+                    "{limit} MiB, {keys} keys, {name}: etcd {by_etcd}; {answer:?}, {peak} MiB"
+                );
+                refused.extend(answer.err().filter(|_| by_etcd));
+                assert!(ours.is_within_limit(), "{name} of {keys} keys: {peak} MiB");
+                compared += usize::from(by_etcd);
+                if !by_etcd {
+                    // A restart frees memory, so both servers get one.
+                    [&mut etcd, &mut ours].into_iter().for_each(|one| one.member().restart());
+                }
+            }
+            stored = keys;
+        }
+        assert!(compared > 0 && refused.is_empty(), "of {compared} calls: {refused:?}");
+    }
+}
+
+/// A single member within a limit. The fields are dropped in this order.
+struct Limited {
+    cluster: Cluster,
+    cgroup: Option<Cgroup>,
+    limit_mib: usize,
+    _disk: TempDir,
+}
+
+impl Limited {
+    fn start(server: &Server, mut limit_mib: usize) -> Self {
+        let mut cluster = Cluster::prepare(server, 1, &["--unsafe-no-fsync"]);
+        // Files in a tmpfs would count as memory.
+        let disk = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
+        let (member, is_ours) = (&mut cluster.members[0], server.path == Server::under_test().path);
+        member.data_dir = disk.path().join("data");
+        let name = format!("etcdd-test-{}-{is_ours}", process::id());
+        let cgroup = Cgroup::new(&name, limit_mib);
+        if let Some(Cgroup(path)) = &cgroup {
+            let enter = r#"echo $$ >"$0/cgroup.procs" && exec "$@""#;
+            member.run_by(&["sh", "-c", enter, path.to_str().expect("the path is text")]);
+        } else {
+            limit_mib = limit_mib.max(WITHOUT_CGROUP_MIB_MIN);
+            if is_ours {
+                member.add_flag(format!("--memory-limit={}MiB", limit_mib / 4 * 3));
+            }
+        }
+        member.start();
+        Self { cluster, cgroup, limit_mib, _disk: disk }
+    }
+
+    fn member(&mut self) -> &mut Member {
+        &mut self.cluster.members[0]
+    }
+
+    fn is_within_limit(&mut self) -> bool {
+        self.member().is_running()
+            && (self.cgroup.is_some() || peak_bytes(self.member()) >> 20 < self.limit_mib)
+    }
+
+    fn serves<E>(&mut self, call: impl FnOnce(&str) -> Result<(), E>) -> bool {
+        call(&self.member().client_url).is_ok() && self.is_within_limit()
+    }
+}
+
+/// A cgroup below that of this process.
+struct Cgroup(PathBuf);
+
+impl Cgroup {
+    /// `None` if this process may not limit the memory of its children.
+    fn new(name: &str, limit_mib: usize) -> Option<Self> {
+        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+        let versions =
+            [(":memory:/", "memory", "memory.limit_in_bytes"), ("::/", "", "memory.max")];
+        versions.into_iter().find_map(|(mark, mount, file)| {
+            let (_, parent) = own.lines().find_map(|line| line.split_once(mark))?;
+            let parent = Path::new("/sys/fs/cgroup").join(mount).join(parent);
+            parent.join("cgroup.procs").exists().then_some(())?;
+            let cgroup =
+                fs::create_dir(parent.join(name)).ok().map(|()| Self(parent.join(name)))?;
+            fs::write(cgroup.0.join(file), (limit_mib << 20).to_string()).ok().map(|()| cgroup)
+        })
+    }
+}
+
+impl Drop for Cgroup {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir(&self.0) {
+            eprintln!("{} cannot be removed: {error}", self.0.display());
+        }
+    }
+}
+
+fn client(url: &str) -> Client {
+    Client::with_timeout(vec![url.to_owned()], PATIENCE)
+}
+
+fn range(order: SortOrder) -> RangeRequest {
+    let target = if order == SortOrder::None { SortTarget::Key } else { SortTarget::Mod };
+    let (sort_order, sort_target) = (order.into(), target.into());
+    let (key, range_end) = ("k".into(), "l".into());
+    RangeRequest { key, range_end, sort_order, sort_target, ..RangeRequest::default() }
+}
+
+fn send(url: &str, method: &str, request: &impl Message) -> Result<(), String> {
+    let answer = client(url).send(&format!("/etcdserverpb.KV/{method}"), &request.encode_to_vec());
+    answer.map(drop).map_err(|failure| failure.to_string())
+}
+
+fn post(url: &str, more_fields: &str) -> Result<(), String> {
+    let agent = Agent::config_builder().proxy(None).timeout_global(Some(PATIENCE)).build();
+    let range = format!(r#"{{"key":"aw==","range_end":"bA=="{more_fields}}}"#);
+    let answer = agent.new_agent().post(format!("{url}/v3/kv/range")).send(range);
+    let mut text = answer.map_err(|error| error.to_string())?.into_body().into_reader();
+    io::copy(&mut text, &mut io::sink()).map(drop).map_err(|error| error.to_string())
+}
+
+/// Makes a call from four clients at once.
+fn at_once<T, E: ToString>(call: impl Fn() -> Result<T, E> + Sync) -> Result<(), String> {
+    let call = || call().map(drop).map_err(|error| error.to_string());
+    thread::scope(|scope| {
+        let clients = [(); 4].map(|()| scope.spawn(call));
+        clients.into_iter().try_for_each(|client| client.join().expect("a call does not panic"))
+    })
+}

@@ -1,0 +1,68 @@
+//! Findings about a journal's database, and their advice.
+
+use std::thread;
+
+use harness::{output, tools_folder};
+use integration::postgres::Postgres;
+use integration::{Cluster, PATIENCE, eventually};
+
+use super::{Report, paste, shell};
+use crate::migration::put;
+
+/// A command of a finding, for a machine with PostgreSQL's programs.
+fn command(report: &Report, finding: &str, database: &Postgres) -> String {
+    let line = report.command(finding, "JOURNAL_URL", &[("JOURNAL_URL", &database.url())]);
+    format!("PATH={}/postgresql/bin:$PATH {line}", tools_folder().display())
+}
+
+#[test]
+fn a_stopped_and_a_read_only_database_are_found() {
+    let mut database = Postgres::start();
+    let mut cluster = Cluster::start_journaled(&database.url(), 2, &[]);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    put(&cluster.members[0], "kept");
+    cluster.members[1].kill();
+    let found = |text: &str| {
+        eventually(PATIENCE, text, || {
+            let report = Report::wait_for(&etcdctl, &["--command-timeout=1s"], &["journal-fault"]);
+            let summary = report.finding("journal-fault")["summary"].to_string();
+            if summary.contains(text) { Ok(report) } else { Err(summary) }
+        })
+    };
+
+    database.kill();
+    let asking = command(&found("cannot be reached"), "journal-fault", &database);
+    let answer = output(&mut shell(&asking), "", PATIENCE);
+    assert!(String::from_utf8_lossy(&answer.stdout).contains("no response"), "{answer:?}");
+    database.restart();
+    paste(&asking);
+
+    database.set("default_transaction_read_only", "on");
+    assert!(paste(&command(&found("read-only"), "journal-fault", &database)).contains(" on"));
+    database.set("default_transaction_read_only", "off");
+    Report::wait_for(&etcdctl, &[], &["!journal-fault", "!no-leader", "!member-down"]);
+    assert!(etcdctl.run(&["get", "kept"]).starts_with("kept"));
+}
+
+#[test]
+fn a_long_transaction_is_found_and_named() {
+    const HOLDING: &str = "begin isolation level repeatable read; select pg_sleep(600)";
+    const OTHERS: &str = "do $$ begin for number in 1..5000 loop \
+        perform txid_current(); commit; end loop; end $$";
+    let database = Postgres::start();
+    let cluster = Cluster::start_journaled(&database.url(), 1, &[]);
+    let etcdctl = cluster.own_etcdctl();
+    let holder = "from pg_stat_activity where wait_event = 'PgSleep'";
+    thread::scope(|scope| {
+        scope.spawn(|| database.try_sql(HOLDING));
+        database.wait_for(&format!("select count(*) {holder}"), "1");
+        database.sql(OTHERS);
+        let report = Report::wait_for(&etcdctl, &[], &["journal-slow"]);
+        let sessions = paste(&command(&report, "journal-slow", &database));
+        database.sql(&format!("select pg_terminate_backend(pid) {holder}"));
+        let mut ages =
+            sessions.lines().filter_map(|row| row.rsplit('|').next()?.trim().parse().ok());
+        assert!(ages.any(|age: u32| age >= 5_000), "{sessions}");
+    });
+    Report::wait_for(&etcdctl, &[], &["!journal-slow"]);
+}
