@@ -46,6 +46,7 @@ const CONTENTS: [&str; 59] = [
     "docs/doctor.md",
     "docs/embedding.md",
     "docs/front-ends.md",
+    "docs/glossary.md",
     "docs/high-availability.md",
     "docs/inspecting.md",
     "docs/install.md",
