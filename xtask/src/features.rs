@@ -1,6 +1,7 @@
 //! `cargo xtask features`: checks that the programs compile with each feature alone, with the
 //! default ones, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`, prints
-//! their sizes, and runs them. `--check` and `--sizes` each run one of these steps.
+//! their sizes, and runs them. `--check` and `--sizes` each run one of these steps. `--quick` is
+//! the short form of `--check` for CI: it checks only none, all, and the smallest programs.
 //!
 //! This task also checks that no package of the workspace adds parts to the defaults.
 
@@ -42,14 +43,15 @@ const SMALLEST: [(&str, &str, &str); 2] = [
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     match arguments {
-        [] => check().and_then(|()| smallest()),
-        [flag] if flag == "--check" => check(),
+        [] => check_extremes().and_then(|()| check_each()).and_then(|()| smallest()),
+        [flag] if flag == "--check" => check_extremes().and_then(|()| check_each()),
+        [flag] if flag == "--quick" => check_extremes(),
         [flag] if flag == "--sizes" => smallest(),
-        _ => usage("features [--check | --sizes]"),
+        _ => usage("features [--check | --quick | --sizes]"),
     }
 }
 
-fn check() -> Result<(), String> {
+fn check_extremes() -> Result<(), String> {
     let packages = metadata()?.packages;
     if let Some(package) = packages.iter().find(|package| adds_parts(package)) {
         return Err(format!(
@@ -61,12 +63,21 @@ fn check() -> Result<(), String> {
     }
     for program in PROGRAMS {
         clippy(program, "no features", &[])?;
+        clippy(program, "all features", &["--all-features"])?;
+    }
+    SMALLEST
+        .iter()
+        .try_for_each(|(package, _, chosen)| clippy(package, chosen, &["--features", chosen]))
+}
+
+fn check_each() -> Result<(), String> {
+    let packages = metadata()?.packages;
+    for program in PROGRAMS {
         for feature in features(&packages, program) {
             let is_group = program == ETCDCTL && GROUPS.contains(&feature);
             let chosen = if is_group { format!("minimal,{feature}") } else { feature.to_owned() };
             clippy(program, &format!("{chosen} alone"), &["--features", &chosen])?;
         }
-        clippy(program, "all features", &["--all-features"])?;
     }
     Ok(())
 }
