@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 59] = [
+const CONTENTS: [&str; 60] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
