@@ -15,7 +15,8 @@
 //! commits its entries and all earlier ones, and confirms the reads that arrived before it. An idle
 //! leader writes empty batches, which show that it is alive. A follower calls the journal once for
 //! each term while it receives the leader's messages without gaps. Without these messages it polls
-//! the head, and acquires a new term if the head stays unchanged.
+//! the head, and acquires a new term if the head stays unchanged. A leader that hears none of
+//! several running peers stops writing once, so that they can do that.
 //!
 //! # Invariants
 //!

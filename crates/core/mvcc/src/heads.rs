@@ -20,7 +20,7 @@ const BUCKET_HEADS_MAX: usize = if cfg!(test) { 3 } else { 6 };
 /// everything else that applying a put does.
 const REMEMBERED_KEY_BYTES_MAX: usize = if cfg!(test) { 3 } else { 160 };
 
-/// The memory of a full bucket, with keys of the greatest length.
+/// The memory of a full bucket with the longest keys: those 46 MiB, divided by the most buckets.
 const BUCKET_BYTES_MAX: usize = 1472;
 
 /// The heads of the keys that were written last, so that a write does not have to read them from

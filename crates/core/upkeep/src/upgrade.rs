@@ -165,7 +165,7 @@ fn release(
 fn obstacle(facts: &Facts, id: NodeId, known: Option<Level>) -> Option<String> {
     let (called, own) = (facts.called(id), facts.config.supported.level);
     match known {
-        None => Some(format!("{called} does not answer: let it run, and reach its peers")),
+        None => Some(format!("{called} does not answer: start it, or check its network")),
         Some(known) if known < own => Some(format!("{called} runs an older release: upgrade it")),
         Some(known) if known > own => Some(format!(
             "{called} runs a newer release than {}: upgrade that member",

@@ -1,4 +1,5 @@
-//! The calls of the contract. Each one runs a function of the schema.
+//! The calls of the contract. They run functions of the schema, except for the appends of the
+//! module `head_row`.
 
 use std::fmt;
 use std::sync::Arc;

@@ -26,8 +26,9 @@ pub(crate) const APPEND_AT: &str = "WITH head AS (
     )
     SELECT *, place[0]::bigint AS page, place[1]::bigint AS slot FROM head";
 
-/// A page has room for fewer versions of the row. If it stays for this many appends, the server
-/// removes old versions, and the function is faster, because its plan is kept.
+/// No page has room for this many versions of the row. So if the row stays in its page for this
+/// many appends, the server is removing old versions. The function is then the faster way, because
+/// the server keeps its plan.
 const SETTLED_APPENDS: u64 = 256;
 
 /// While the row stays in its page, one in this many appends checks that.

@@ -24,7 +24,8 @@
 //!
 //! # Where to start
 //!
-//! [`Database`], then `src/schema/1.sql`, which contains the conditions of all calls.
+//! [`Database`], then `src/schema/1.sql`, which contains the conditions of all calls. `head_row.rs`
+//! repeats those of an append, so change both together.
 
 mod calls;
 mod connect;
