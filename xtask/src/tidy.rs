@@ -9,6 +9,7 @@ mod crate_roots;
 mod layers;
 mod lexemes;
 mod manifests;
+mod policies;
 mod profiles;
 mod purity;
 mod sizes;
@@ -28,11 +29,12 @@ use crate::build::usage;
 pub(crate) const DOES: &str =
     "check layers, circles, purity, sizes, words, manifests, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 10] = [
+const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 11] = [
     circles::check,
     crate_roots::check,
     layers::check,
     manifests::check,
+    policies::check,
     profiles::check,
     purity::check,
     sizes::check,

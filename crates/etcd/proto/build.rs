@@ -9,7 +9,7 @@ use prost_build::{Config, Service, ServiceGenerator};
 use protox::prost::Message;
 use protox::prost_reflect::prost_types::{FileDescriptorProto, FileDescriptorSet};
 
-const FILES: [&str; 17] = [
+const FILES: [&str; 19] = [
     "authpb/auth.proto",
     "etcdserverpb/etcdserver.proto",
     "etcdserverpb/raft_internal.proto",
@@ -28,11 +28,13 @@ const FILES: [&str; 17] = [
     "etcdd/inspect/v1/inspect.proto",
     "etcdd/repair/v1/repair.proto",
     "etcdd/upgrade/v1/upgrade.proto",
+    "etcdd/limits/v1/limits.proto",
+    "etcdd/migrate/v1/migrate.proto",
 ];
 
 /// The packages whose methods are variants of `OwnMethod`, because `Method` is released and cannot
 /// grow. Their messages can grow, too.
-const GROWING: [&str; 1] = ["etcdd.upgrade.v1"];
+const GROWING: [&str; 3] = ["etcdd.limits.v1", "etcdd.migrate.v1", "etcdd.upgrade.v1"];
 
 /// The files whose messages are also sent as JSON.
 const IN_JSON: [&str; 5] = [
@@ -87,6 +89,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(["."])
         .bytes(["."])
         .skip_debug(SECRET)
+        .type_attribute(".etcdd.limits.v1.LimitList", "#[derive(Eq)]")
         .extern_path(".etcdserverpb.TxnRequest", "crate::nesting::TxnRequest")
         .service_generator(Box::new(Services))
         .compile_fds(descriptors)?;

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backend::{Backend, MemBackend, MemDisk};
+use lifecycle::{Contents, RepairNote};
 use raftlog::{Identity, Opened};
 use raftlog_wal::Wal;
 use raftlog_wal::files::{Call, Files, HiddenFailures, SimulatedDisk};
@@ -41,8 +42,11 @@ pub(crate) struct Disk {
     /// damage cannot be found again.
     has_damaged_log: bool,
     full: bool,
-    /// Whether the engine is missing or the log is noted as outdated, so that a start must repair.
-    needs_repair: bool,
+    has_engine: bool,
+    /// Whether the engine of a log was lost.
+    is_engine_lost: bool,
+    /// Whether the log is noted as outdated.
+    has_note: bool,
 }
 
 /// A copy of a member's data directory.
@@ -105,7 +109,9 @@ impl Disk {
             faulty: false,
             has_damaged_log: false,
             full: false,
-            needs_repair: false,
+            has_engine: false,
+            is_engine_lost: false,
+            has_note: false,
         }
     }
 
@@ -126,23 +132,41 @@ impl Disk {
 
     /// Whether a start must fetch a copy from the other members.
     pub(crate) fn needs_repair(&self) -> bool {
-        self.needs_repair
+        self.is_engine_lost || self.has_note
+    }
+
+    /// What a start finds.
+    pub(crate) fn contents(&self) -> Result<Contents, MemberStop> {
+        let files = Arc::new(self.log.files.clone()) as Arc<dyn Files>;
+        let has_log = self.is_engine_lost || fault(Wal::exists(&files, Path::new(DIRECTORY)))?;
+        let note = self.has_note.then(|| (RepairNote::Outdated, String::new()));
+        Ok(Contents { has_engine: self.has_engine, has_log, note })
+    }
+
+    pub(crate) fn create_engine(&mut self) {
+        self.has_engine = true;
+    }
+
+    pub(crate) fn note_outdated(&mut self) {
+        self.has_note = true;
     }
 
     /// Takes the engine out of use. The member must not run.
     pub(crate) fn lose_engine(&mut self) {
-        self.needs_repair = true;
+        (self.has_engine, self.is_engine_lost) = (false, true);
     }
 
     /// Removes the log and the engine. The member must not run.
-    pub(crate) fn lose_directory(&mut self) {
+    pub(crate) fn empty(&mut self) {
         self.replace_log_disk();
-        self.needs_repair = true;
+        self.adopt(&Records::default());
+        self.has_engine = false;
     }
 
     /// Puts an engine with these records in the place of the former one.
     pub(crate) fn adopt(&mut self, records: &Records) {
-        (self.engine, self.needs_repair) = (MemDisk::new(), false);
+        self.engine = MemDisk::new();
+        (self.has_engine, self.is_engine_lost, self.has_note) = (true, false, false);
         let engine = MemBackend::open(&self.engine).expect("a new disk is not in use");
         engine.replace(&mut Spooled::new(records)).expect("a new disk does not fail");
         if self.full {

@@ -27,6 +27,9 @@
 //! A member whose data a fault may have changed is a suspect (`checks/upkeep.rs`). It has no
 //! clients, and must have the right data again at the end of the run.
 //!
+//! Members start through the machines of `lifecycle` (`world/starts.rs`). In some runs, founders
+//! start late, flags are wrong, and the power fails between the steps of a start.
+//!
 //! About an eighth of the runs loses its leader again and again (`nemesis/failover.rs`). In a
 //! quarter of all runs, some members start without the rules for a lost leader, like an earlier
 //! release.
@@ -49,8 +52,8 @@
 //! `host` with its threads, sockets and real disks. So decisions of `host` are not simulated, such
 //! as when a disk counts as full and how members forward requests. `api` is not simulated either:
 //! clients name their user without a token, and watch and compact without permission. The tasks of
-//! `upkeep` and the files of a data directory are imitated (`world/tasks.rs`, `world/offline.rs`).
-//! So are the registration, expiry and checkpoints of members with a journal (`world/duties.rs`).
+//! `upkeep` and the files of a data directory are imitated (`world/tasks.rs`, `disk.rs`). No member
+//! runs etcd, so no directory is converted.
 //!
 //! # Where to start
 //!

@@ -12,10 +12,14 @@ pub(crate) mod upkeep;
 use ::upkeep::OfflineRepair;
 use bytes::Bytes;
 use consensus::{JournalEffect, Misfit};
+use lifecycle::Lifecycle;
+use lifecycle::checkpoints::Checkpointing;
+use lifecycle::oversight::Oversight;
+use lifecycle::registration::Registration;
 use node::Lane;
 use raftlog::{Identity, LogReader, Marker, Opened};
 use state::{Command, Common, Completion, Level, Version};
-use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
+use units::{Entry, HardState, Index, NodeId, Position, Term, Time};
 use watch::{LazyResponse, ReadRequest, StreamId};
 
 use crate::checks::durable::DurableData;
@@ -57,6 +61,17 @@ pub(crate) struct Member {
     pub(crate) running: Option<Running>,
     /// Present instead of `running` while the member fetches a copy before it starts.
     pub(crate) offline: Option<Offline>,
+    /// The machines that its last start has created.
+    pub(crate) lifecycle: Option<Lifecycle>,
+    pub(crate) oversight: Option<Oversight>,
+    pub(crate) registration: Option<Registration>,
+    pub(crate) checkpointing: Option<Checkpointing>,
+    /// The first member that has used its disks. Only with a journal is that another one.
+    pub(crate) place: NodeId,
+    /// Whether its directory was emptied without a note, and no repair has followed yet.
+    pub(crate) is_emptied: bool,
+    /// Its last pause, if an election fits into it.
+    pub(crate) long_pause: Option<std::ops::Range<Time>>,
     /// Whether a fault may have made its data wrong.
     pub(crate) is_suspect: bool,
     /// A copy of its data directory.
@@ -100,6 +115,13 @@ pub(crate) struct Quarantine {
     pub(crate) last: Position,
 }
 
+/// A log and a state machine that fit together.
+pub(crate) struct Loaded {
+    pub(crate) log: Opened,
+    machine: (Machine, state::Machine),
+    start: consensus::Start,
+}
+
 /// What a member has done and what it requests, or why it has ended.
 pub(crate) struct MemberOutput {
     pub(crate) facts: Vec<Fact>,
@@ -117,6 +139,8 @@ impl MemberOutput {
 pub(crate) enum MemberEffect {
     /// Commands were applied, and their results can be read.
     Completed(Vec<Completion>),
+    /// Complete a linearizable read, and then answer this keep-alive.
+    ConfirmLeadership { renewal: node::Ticket, stalls: u64 },
     /// End the watch streams, because a repair has canceled their watchers.
     EndStreams,
     /// Call the journal.
@@ -164,6 +188,13 @@ impl Member {
             incarnation: 0,
             running: None,
             offline: None,
+            lifecycle: None,
+            oversight: None,
+            registration: None,
+            checkpointing: None,
+            place: id,
+            is_emptied: false,
+            long_pause: None,
             is_suspect: false,
             backup: None,
             forgotten: Vec::new(),
@@ -182,45 +213,38 @@ impl Member {
         }
     }
 
-    /// Creates the log with which all founding members start. As in etcd, it adds each of them. The
-    /// commands follow, like those of an earlier run.
-    pub(crate) fn found(
-        &mut self,
-        founders: &[NodeId],
-        commands: &[Command],
-        checks: &mut Checks,
-    ) -> Result<(), MemberStop> {
+    /// Completes the entries with which all founders start.
+    pub(crate) fn found(&mut self, entries: &[Entry]) -> Result<(), MemberStop> {
         let mut opened = self.disk.open_log(self.identity())?;
-        let members: Vec<state::Member> = founders.iter().map(|id| described(*id)).collect();
-        let (mut entries, term) = (state::bootstrap(&members), Term(1));
-        for command in commands {
-            let (kind, index) = (EntryKind::Normal, Index(entries.len() as u64).next());
-            entries.push(Entry { kind, term, index, data: state::encode(command) });
+        let state = HardState { term: Term(1), vote: None, commit: Index(entries.len() as u64) };
+        if self.durable.term() > state.term {
+            return Err(
+                Violation(format!("{} forgets its term to found a cluster", self.id)).into()
+            );
         }
-        let commit = Index(entries.len() as u64);
-        let state = HardState { term, vote: None, commit };
-        fault(opened.log.append(&entries, Some(state)))?;
-        fault(opened.log.sync())?;
-        self.durable.given(&entries, Some(state));
+        self.durable.given(entries, Some(state));
+        pipeline::bootstrap(&mut opened, entries)?;
         self.durable.synced();
-        checks.founded(&entries);
         Ok(())
     }
 
-    /// Starts the member with the content of its disks. If there is no log, it creates an empty
-    /// one, as for a member that joins.
-    pub(crate) fn start(
+    pub(crate) fn open_engine(
+        &self,
+        parameters: &Parameters,
+    ) -> Result<(Machine, state::Machine), MemberStop> {
+        Machine::open((self.id, self.program.level), &self.disk, parameters)
+    }
+
+    /// Opens the engine and the log, and checks that they have all data that was durable.
+    pub(crate) fn load(
         &mut self,
-        now: Time,
-        (seed, parameters): (u64, &Parameters),
+        parameters: &Parameters,
         checks: &mut Checks,
-    ) -> Result<(), MemberStop> {
-        assert!(self.running.is_none(), "the member is running already");
-        self.incarnation += 1;
+    ) -> Result<Loaded, MemberStop> {
         // This copy is made before the log is opened, because opening a damaged log can truncate
         // it.
         let undamaged = self.disk.undamaged_log();
-        let machine = Machine::open((self.id, self.program.level), &self.disk, parameters)?;
+        let machine = self.open_engine(parameters)?;
         let applied = machine.0.applied();
         let opened = self.disk.open_log(self.identity());
         let read = opened.map_err(StartError::Stop).and_then(|opened| {
@@ -248,24 +272,25 @@ impl Member {
             }
         };
         self.installing = None;
-        self.run(now, (opened, machine), start, (seed, parameters));
-        Ok(())
+        Ok(Loaded { log: opened, machine, start })
     }
 
     /// Runs the member with a log and a state machine that fit together.
-    fn run(
+    pub(crate) fn run(
         &mut self,
         now: Time,
-        (opened, machine): (Opened, (Machine, state::Machine)),
-        start: consensus::Start,
+        Loaded { log: opened, machine, start }: Loaded,
         (seed, parameters): (u64, &Parameters),
+        distrusts: bool,
     ) {
+        assert!(self.running.is_none(), "the member is running already");
+        self.incarnation += 1;
         self.lives.demoted();
         let begin = node::Start { applied: machine.0.applied(), log: opened.marker.position };
         let local = self.clock.says(now);
         self.past.begins(local, machine.0.revision());
         let (name, program, binds) = ((self.id, self.incarnation), self.program, self.binds);
-        let options = running::Options { name, seed, program, binds, parameters };
+        let options = running::Options { name, seed, program, binds, distrusts, parameters };
         self.running = Some(Running::new(local, (opened, machine), (start, begin), &options));
     }
 
@@ -311,7 +336,7 @@ impl Member {
 
     /// Whether a repair cannot count on its data.
     pub(crate) fn is_impaired(&self) -> bool {
-        self.is_suspect || self.disk.needs_repair() || self.quarantine.is_some()
+        self.is_suspect || self.is_emptied || self.disk.needs_repair() || self.quarantine.is_some()
     }
 
     /// Compares the content of the log and the engine with the data that was durable. Returns the
@@ -419,7 +444,7 @@ impl Member {
         running.at(self.clock.says(now), act)
     }
 
-    fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> Identity {
         Identity { node: self.id, cluster: CLUSTER }
     }
 }

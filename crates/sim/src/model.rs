@@ -22,7 +22,7 @@ use proto::etcdserverpb::{
 use proto::spliced::{RangeResponse, TxnResponse};
 use state::auth::Caller;
 use state::open::{self, ClusterTransition};
-use state::{Command, Level, Members, Outcome, Refusal};
+use state::{Command, Level, Members, Refusal, Verdict};
 use units::{Entry, EntryKind, Index};
 
 pub(crate) use keyspace::{Happened, Keyspace, within};
@@ -33,7 +33,7 @@ pub(crate) use uses::Use;
 pub(crate) const TTL_MIN_S: i64 = 2;
 
 /// The result of a command.
-pub(crate) type End = Result<Outcome, Refusal>;
+pub(crate) type End = Result<Verdict, Refusal>;
 
 /// The revisions of a state that can be read: the newest one, and the one below which reads are
 /// rejected.
@@ -193,7 +193,7 @@ impl Model {
         }
         self.level = self.level.max(level);
         self.is_open &= self.level == 0;
-        Ok(Outcome::Done)
+        Ok(Verdict::Done)
     }
 
     fn command(&mut self, index: Index, command: &Command) -> End {
@@ -201,14 +201,14 @@ impl Model {
             return self.put_alone(request);
         }
         if let Some(request) = &command.txn {
-            return txn::write(self, request).map(Outcome::Txn);
+            return txn::write(self, request).map(Verdict::Txn);
         }
         if let Some(request) = &command.delete_range {
-            return Ok(Outcome::DeleteRange(self.delete_range(request)));
+            return Ok(Verdict::DeleteRange(self.delete_range(request)));
         }
         if let Some(request) = &command.compaction {
             self.keyspace.compact(request.revision)?;
-            return Ok(Outcome::Compact(CompactionResponse { header: self.header() }));
+            return Ok(Verdict::Compact(CompactionResponse { header: self.header() }));
         }
         if let Some(request) = &command.lease_grant {
             if self.leases.contains_key(&request.id) {
@@ -220,14 +220,14 @@ impl Model {
             self.leases.insert(request.id, lease);
             let (header, id) = (self.header(), request.id);
             let granted = LeaseGrantResponse { header, id, ttl: ttl_s, ..Default::default() };
-            return Ok(Outcome::LeaseGrant(granted));
+            return Ok(Verdict::LeaseGrant(granted));
         }
         if let Some(request) = &command.lease_revoke {
             let lease = self.leases.remove(&request.id).ok_or(Refusal::LeaseNotFound)?;
             for key in lease.keys {
                 self.keyspace.delete(&key);
             }
-            return Ok(Outcome::LeaseRevoke(LeaseRevokeResponse { header: self.header() }));
+            return Ok(Verdict::LeaseRevoke(LeaseRevokeResponse { header: self.header() }));
         }
         if let Some(request) = &command.lease_checkpoint {
             // A command with an ID was proposed in a closed cluster, and counts only there.
@@ -237,7 +237,7 @@ impl Model {
                     lease.checkpoints.push((index, one.remaining_ttl));
                 }
             }
-            return Ok(Outcome::Done);
+            return Ok(Verdict::Done);
         }
         if let Some(request) = &command.cluster_version_set {
             return self.raise_level(command.id, &request.ver);
@@ -246,18 +246,18 @@ impl Model {
             return self.migrate(index, command, transition);
         }
         if let Some(request) = &command.alarm {
-            return Ok(Outcome::Alarm(self.alarm(request)));
+            return Ok(Verdict::Alarm(self.alarm(request)));
         }
         if command.cluster_member_attr_set.is_some()
             || command.downgrade_info_set.is_some() && self.level >= 3
         {
-            return Ok(Outcome::Done);
+            return Ok(Verdict::Done);
         }
         if command.downgrade_info_set.is_some() {
             return Err(Refusal::Unsupported);
         }
         match command.downgrade_version_test {
-            Some(_) if self.level >= 1 => Ok(Outcome::Done),
+            Some(_) if self.level >= 1 => Ok(Verdict::Done),
             // All other commands are about users.
             None if self.supports_users() => self.manage(index, command),
             _ => Err(Refusal::Unsupported),
@@ -284,7 +284,7 @@ impl Model {
                 lease.checkpoints.push((index, 0));
             }
         }
-        Ok(Outcome::Done)
+        Ok(Verdict::Done)
     }
 
     /// Members have no quota, so CORRUPT is the only alarm.
@@ -314,7 +314,7 @@ impl Model {
     fn put_alone(&mut self, request: &PutRequest) -> End {
         self.check_lease(request)?;
         self.check_kept(request)?;
-        Ok(Outcome::Put(self.put(request)))
+        Ok(Verdict::Put(self.put(request)))
     }
 
     fn check_lease(&self, request: &PutRequest) -> Result<(), Refusal> {

@@ -216,7 +216,9 @@ impl World {
         let pauses = self.paused(id).is_none();
         if pauses {
             let until = self.now + span;
-            self.members.get_mut(&id).expect("the member exists").paused = Some(until);
+            let pause = (span >= Duration::from_secs(1)).then_some(self.now..until);
+            let member = self.member(id);
+            (member.paused, member.long_pause) = (Some(until), pause);
         }
         pauses
     }

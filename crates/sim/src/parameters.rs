@@ -85,6 +85,7 @@ pub(crate) struct Parameters {
     /// The settings of the members' upkeep, if they run it.
     pub(crate) upkeep: Option<UpkeepParameters>,
     pub(crate) failover: FailoverParameters,
+    pub(crate) starts: StartParameters,
     /// The behaviour of the journal, if the members use one.
     pub(crate) journal: Option<JournalParameters>,
 }
@@ -98,8 +99,10 @@ pub(crate) struct JournalParameters {
     pub(crate) spike_permille: u64,
     /// Calls that meet a fault.
     pub(crate) faulty_permille: u64,
-    /// In how many of its rounds of duties the leader stores a checkpoint.
+    /// After how many of its waits for an append the leader stores a checkpoint.
     pub(crate) checkpoint_permille: u64,
+    /// After how many election timeouts the leader removes a silent member.
+    pub(crate) expiry_rounds: u32,
     /// Whether the run ends with a failover that loses acknowledged entries.
     pub(crate) is_lossy: bool,
 }
@@ -115,6 +118,20 @@ pub(crate) struct FailoverParameters {
     pub(crate) at_newest_level: bool,
     /// Whether keep-alives go to a member that believes that it leads, as `host` forwards them.
     pub(crate) renews_at_leader: bool,
+}
+
+/// What goes wrong when members start, and how changes of members are checked.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StartParameters {
+    /// The founders start at random times up to this one.
+    pub(crate) delay_max: Duration,
+    /// How often the power fails before a step of a start.
+    pub(crate) crash_permille: u64,
+    /// How often a start has `--initial-cluster-state=existing` by mistake, or lacks
+    /// `--auto-repair`.
+    pub(crate) wrong_flag_permille: u64,
+    /// `--strict-reconfig-check`. It needs the names that upkeep publishes.
+    pub(crate) is_strict: bool,
 }
 
 /// The settings of the members' upkeep.
@@ -321,6 +338,7 @@ impl Parameters {
             retention: random.permille(250).then(|| *random.pick(&RETENTIONS)),
             upkeep: None,
             failover: FailoverParameters::default(),
+            starts: StartParameters::default(),
             journal: None,
         }
     }
@@ -383,6 +401,18 @@ impl Parameters {
         self
     }
 
+    /// Disturbs the starts in a fifth of the runs with faults, and in half of those about repairs.
+    pub(crate) fn with_starts(mut self, random: &mut Random) -> Self {
+        self.starts.is_strict = self.upkeep.is_some() && random.permille(500);
+        let permille = if self.has_data_faults() { 500 } else { 200 };
+        if !self.kinds.is_empty() && random.permille(permille) {
+            self.starts.delay_max = Duration::from_millis(*random.pick(&[0, 500, 4_000]));
+            self.starts.crash_permille = *random.pick(&[0, 30, 80]);
+            self.starts.wrong_flag_permille = *random.pick(&[0, 200, 500]);
+        }
+        self
+    }
+
     /// Lets the leader change often while clients wait at followers.
     fn lose_leaders_often(&mut self, random: &mut Random) {
         self.members = *random.pick(&[3, 3, 3, 5]);
@@ -418,6 +448,7 @@ impl Parameters {
             faulty_permille: *random.pick(&[0, 20, 100, 300]),
             checkpoint_permille: *random.pick(&[0, 50, 400]),
             is_lossy: random.permille(300),
+            expiry_rounds: *random.pick(&[1, 2, lifecycle::registration::EXPIRY_ROUNDS]),
         };
         let (part, reads) = (ConsensusPart::Journal, ReadPolicy::Quorum);
         Self { part, reads, mixed: false, users: false, journal: Some(journal), ..self }

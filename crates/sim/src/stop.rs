@@ -10,7 +10,7 @@ pub(crate) enum MemberStop {
     /// It has found that the journal has lost entries.
     Loss(consensus::Loss),
     /// Its log lacks entries that it has acknowledged.
-    Outdated,
+    Outdated(lifecycle::StopReason),
     /// The cluster uses a command that the member's program does not support.
     TooOld,
     /// An invariant is violated.

@@ -74,6 +74,7 @@ fn calm(members: usize) -> Parameters {
         read: exactly(MILLISECOND),
         inline: Inline { apply: true, keep: true },
         busy_permille: 0,
+        starts: crate::parameters::StartParameters::default(),
         engine_sync: exactly(50 * MILLISECOND),
         fault_every: exactly(MILLISECOND),
         kinds: Vec::new(),

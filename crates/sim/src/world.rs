@@ -2,9 +2,9 @@
 
 mod calls;
 mod checking;
+mod checkpointing;
 mod database;
 mod dispatch;
-mod duties;
 mod effects;
 mod healing;
 mod journaled;
@@ -12,8 +12,10 @@ mod migration;
 mod offline;
 mod pending;
 mod programs;
+mod registering;
 mod run;
 mod settling;
+mod starts;
 mod tasks;
 
 use std::collections::BTreeMap;
@@ -26,7 +28,7 @@ use consensus::JournalEvent;
 use journal::Checkpoint;
 use node::{Event, Ticket};
 use state::Published;
-use units::{ConfState, Index, NodeId, Time};
+use units::{ConfState, Entry, EntryKind, Index, NodeId, Term, Time};
 use upkeep::TaskId;
 use watch::{ReadRequest, StreamId};
 
@@ -37,7 +39,7 @@ use crate::checks::{Checks, Violation};
 use crate::kinds::{FaultKind, FaultKinds};
 use crate::machine::Records;
 use crate::member::running::Worker;
-use crate::member::{Member, MemberOutput};
+use crate::member::{Member, described};
 use crate::nemesis::{Ambush, Replacement};
 use crate::network::Network;
 use crate::parameters::Parameters;
@@ -137,20 +139,28 @@ pub(crate) enum WorldEvent {
 
 /// A future event of one member. It is dropped if the member restarts before.
 pub(crate) enum MemberEvent {
-    /// A member with a journal does the work of its `host`.
-    Duties,
+    /// A call for a checkpoint has ended.
+    CheckpointCall(Box<lifecycle::checkpoints::Event>),
+    /// An effect that only takes time has ended.
+    CheckpointWait(lifecycle::checkpoints::Effect),
     EngineSync,
     /// A task of upkeep ends, unless it has ended before.
     Finished(TaskId, Box<TaskResult>),
     /// The result of a call to the journal arrives, with the checkpoint that the call has read.
     Journal(Box<(JournalEvent, Option<Checkpoint>)>),
     Node(Box<Event>),
+    /// An effect of the member's oversight has ended.
+    Overseen(Box<lifecycle::oversight::Effect>),
+    /// A member with a journal may write a key without a client.
+    OwnWrite,
     ReadChanges(ReadRequest),
     ReadLog {
         first: Index,
         last: Index,
         bytes_max: usize,
     },
+    /// An effect of the member's registration has ended.
+    Registered(Box<lifecycle::registration::Effect>),
     /// One of the member's threads runs.
     Runs(Worker),
     Stops,
@@ -193,6 +203,8 @@ pub(crate) struct World {
     pub(crate) checks: Checks,
     pub(crate) upkeep_checks: UpkeepChecks,
     pub(crate) renewals: Renewals,
+    /// The reads with which leaders confirm a renewal: its ticket, and their number of stalls.
+    confirming: BTreeMap<Ticket, (Ticket, u64)>,
     pub(crate) ambush: Ambush,
     pub(crate) operation: Option<Replacement>,
     /// Whether faults are injected.
@@ -217,6 +229,7 @@ impl World {
         }
         let drawn = drawn.with_upkeep(&mut Random::new(seed).stream("upkeep", 0));
         let drawn = drawn.with_failover(&mut Random::new(seed).stream("failover", 0));
+        let drawn = drawn.with_starts(&mut Random::new(seed).stream("starts", 0));
         Self::of(Parameters { part: options.part, ..drawn }, seed, options)
     }
 
@@ -248,6 +261,7 @@ impl World {
             checks: Checks::new(options.judge),
             upkeep_checks: UpkeepChecks::new(crate::machine::config(NodeId(0), &parameters)),
             renewals: Renewals::default(),
+            confirming: BTreeMap::new(),
             ambush: Ambush::default(),
             operation: None,
             injects_faults: true,
@@ -263,18 +277,21 @@ impl World {
     }
 
     pub(crate) fn begin(&mut self) -> Result<(), Violation> {
-        let (founders, commands) = (self.configuration.1.voters.clone(), self.former_commands());
         self.log.add(self.now, || format!("{:?}", self.parameters));
-        for id in &founders {
-            self.make(*id);
-            // With a journal, members register themselves after their start.
-            if self.database.is_none() {
-                self.draw_program(*id);
-                let member = self.members.get_mut(id).expect("the member was just created");
-                let founded = member.found(&founders, &commands, &mut self.checks);
-                self.finish_step(*id, MemberOutput::with_effects(founded.map(|()| Vec::new())))?;
+        self.founders().into_iter().for_each(|id| self.make(id));
+        // With a journal, members register themselves after their start.
+        if self.database.is_none() {
+            self.founders().into_iter().for_each(|id| self.draw_program(id));
+            self.checks.founded(&self.founding_entries());
+        }
+        for node in self.founders() {
+            match self.parameters.starts.delay_max {
+                Duration::ZERO => self.start(node)?,
+                most => {
+                    let delay = self.member(node).random.duration(&(Duration::ZERO..=most));
+                    self.after(delay, WorldEvent::Restart { node });
+                }
             }
-            self.start(*id)?;
         }
         for client in 0..self.clients_on {
             self.after(Duration::from_millis(client as u64), WorldEvent::Client { client });
@@ -287,6 +304,23 @@ impl World {
         }
         self.schedule_fault();
         Ok(())
+    }
+
+    /// The members that the flags of the first starts list.
+    pub(crate) fn founders(&self) -> Vec<NodeId> {
+        (1..=self.parameters.members as u64).map(NodeId).collect()
+    }
+
+    /// The entries with which all founders start. As in etcd, they add each of them. Commands
+    /// follow, like those of an earlier run.
+    fn founding_entries(&self) -> Vec<Entry> {
+        let members: Vec<state::Member> = self.founders().into_iter().map(described).collect();
+        let (mut entries, term) = (state::bootstrap(&members), Term(1));
+        for command in self.former_commands() {
+            let (kind, index) = (EntryKind::Normal, Index(entries.len() as u64).next());
+            entries.push(Entry { kind, term, index, data: state::encode(&command) });
+        }
+        entries
     }
 
     /// Counts a fault.

@@ -31,6 +31,7 @@ mod habits;
 mod inspect;
 mod journal;
 mod lagging;
+mod lifecycle;
 mod limits;
 mod log_lines;
 mod membership;

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use integration::{
-    Cluster, Etcdctl, Failure, Joining, Load, PATIENCE, Server, Tools, User, eventually, succeed,
+    Cluster, Etcdctl, Failure, Joining, Load, Missing, PATIENCE, Release, Server, Tools, User,
+    eventually, skip, succeed,
 };
 use serde_json::{Value, json};
 
@@ -222,5 +223,31 @@ fn mistakes_and_servers_without_limits_have_clear_errors() {
         ("limit set ann --requests-per-second=0", "must be at least 1"),
     ] {
         fails(&ctl, line, text);
+    }
+}
+
+/// Release 0.1.2 makes and answers these calls as actions of `Downgrade`.
+#[test]
+fn limits_and_migrations_work_with_the_client_and_the_server_of_the_last_release() {
+    let Some(former) = Server::of_release(Release::V0_1_2) else { return skip(Missing::Release) };
+    for (server, client) in [(&former, Server::under_test()), (Server::under_test(), &former)] {
+        let cluster = Cluster::start_of(server, 1, &[]);
+        let run = |line: &str, expected: &str| {
+            let mut etcdctl = Command::new(client.beside("etcdctl"));
+            etcdctl.arg("--endpoints").args(cluster.endpoints()).args(words(line));
+            let text = eventually(PATIENCE, line, || {
+                let output = harness::output(&mut etcdctl, "", PATIENCE);
+                if output.status.success() { Ok(output.stdout) } else { Err(format!("{output:?}")) }
+            });
+            let text = String::from_utf8_lossy(&text);
+            assert!(text.contains(expected), "{line}: {text}");
+        };
+        run("quota set a/ --keys=7", "");
+        run("quota list -w=json", r#""keys_max":7"#);
+        run("quota delete a/", "");
+        run("migrate reopen --etcd-version=3.6", "3.6");
+        run("migrate status", "open for etcd 3.6");
+        run("migrate finish", "");
+        run("migrate status", "closed");
     }
 }

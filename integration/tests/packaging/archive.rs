@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 60] = [
+const CONTENTS: [&str; 61] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -45,6 +45,7 @@ const CONTENTS: [&str; 60] = [
     "docs/diagnostics.md",
     "docs/doctor.md",
     "docs/embedding.md",
+    "docs/flags.md",
     "docs/front-ends.md",
     "docs/glossary.md",
     "docs/high-availability.md",

@@ -22,14 +22,15 @@ const fn pure(folder: &'static str, foreign: &'static [&'static str]) -> Pure {
 /// The external crate that every deterministic crate may use. It only derives traits.
 const DERIVES: &str = "thiserror";
 
-/// The contracts use `parking_lot` only with features, for their parts in memory and their suites.
+/// The contracts use `fastrand` and `parking_lot` only for their parts in memory and their suites.
 const PURE: &[Pure] = &[
-    pure("crates/backend/contract", &["bytes", "parking_lot"]),
+    pure("crates/backend/contract", &["bytes", "fastrand", "parking_lot"]),
     pure("crates/consensus/contract", &["bytes"]),
     pure("crates/consensus/journal", &["bytes"]),
     // `once_cell`: computes the keys that a user can access when they are first needed.
     pure("crates/core/auth", &["bytes", "once_cell"]),
     pure("crates/core/lease", &[]),
+    pure("crates/core/lifecycle", &["tracing"]),
     // `crc32c`: the checksum of a batch.
     pure("crates/journal/contract", &["bytes", "crc32c", "parking_lot"]),
     pure("crates/machine/contract", &["bytes"]),
@@ -41,7 +42,7 @@ const PURE: &[Pure] = &[
     // Only its services need `std`, `tonic` and `tonic-prost`. Features turn them on.
     pure("crates/etcd/proto", &["bytes", "prost", "tonic", "tonic-prost"]),
     pure("crates/consensus/raft", &["bytes"]),
-    pure("crates/raftlog/contract", &["bytes", "parking_lot"]),
+    pure("crates/raftlog/contract", &["bytes", "fastrand", "parking_lot"]),
     pure("crates/core/scheduler", &[]),
     // `serde_json`: etcd stores its members as JSON, in the log and in the engine. `base64`:
     // commands contain the hashes of passwords in this form. `bcrypt`: etcd 3.4 logs passwords

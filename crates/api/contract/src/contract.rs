@@ -10,9 +10,9 @@ use proto::{
 use tonic::Status;
 
 use crate::caller::Caller;
+use crate::own::{Limits, Migrate, Upgrade, traits};
 use crate::spliced::{Messages, SplicedRange, WatchPiece, recoded};
 use crate::status::unsupported;
-use crate::upgrade::Upgrade;
 
 /// Defines [`Services`] and [`Unsupported`] from the list of all services.
 macro_rules! services {
@@ -25,21 +25,36 @@ macro_rules! services {
                 #[doc = concat!("See [`", stringify!($service), "`].")]
                 pub $field: Arc<dyn $service>,
             )*
+            /// See [`Limits`].
+            pub limits: Arc<dyn Limits>,
+            /// See [`Migrate`].
+            pub migrate: Arc<dyn Migrate>,
             /// See [`Upgrade`].
             pub upgrade: Arc<dyn Upgrade>,
         }
 
         impl Services {
-            /// The services of a value that implements all of them but [`Upgrade`].
+            /// The services of a value that implements all of them but [`Limits`], [`Migrate`] and
+            /// [`Upgrade`].
             #[must_use]
             pub fn of(all: Arc<impl $($service +)* 'static>) -> Self {
-                Self { $($field: all.clone(),)* upgrade: Arc::new(Unsupported) }
+                let none = Arc::new(Unsupported);
+                let (limits, migrate, upgrade) = (none.clone(), none.clone(), none);
+                Self { $($field: all.clone(),)* limits, migrate, upgrade }
+            }
+
+            /// The services of a value that implements all of them but [`Limits`] and [`Migrate`].
+            #[must_use]
+            pub fn with_upgrade_of(all: Arc<impl $($service +)* Upgrade + 'static>) -> Self {
+                Self { upgrade: all.clone(), ..Self::of(all) }
             }
 
             /// The services of a value that implements all of them.
             #[must_use]
-            pub fn with_upgrade_of(all: Arc<impl $($service +)* Upgrade + 'static>) -> Self {
-                Self { upgrade: all.clone(), ..Self::of(all) }
+            pub fn all_of(
+                all: Arc<impl $($service +)* Limits + Migrate + Upgrade + 'static>,
+            ) -> Self {
+                Self { limits: all.clone(), migrate: all.clone(), ..Self::with_upgrade_of(all) }
             }
         }
 
@@ -49,6 +64,8 @@ macro_rules! services {
 
         $(impl $service for Unsupported {})*
 
+        impl Limits for Unsupported {}
+        impl Migrate for Unsupported {}
         impl Upgrade for Unsupported {}
     };
 }
@@ -77,29 +94,6 @@ impl std::fmt::Debug for Services {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Services").finish_non_exhaustive()
     }
-}
-
-/// Defines a trait for each service. A row has the [`Method`], the function and its messages.
-macro_rules! traits {
-    ($(
-        $(#[$doc:meta])*
-        $service:ident {
-            $($(#[$says:meta])* $method:ident $function:ident($request:ty) -> $answer:ty;)*
-        }
-    )+) => {$(
-        $(#[$doc])*
-        #[async_trait]
-        pub trait $service: Send + Sync {
-            $(
-                $(#[$says])*
-                async fn $function(&self, _caller: &Caller, _request: $request)
-                    -> Result<$answer, Status>
-                {
-                    Err(unsupported(Method::$method))
-                }
-            )*
-        }
-    )+};
 }
 
 /// `etcdserverpb.KV`: keys and values.
@@ -233,6 +227,8 @@ pub trait Watch: Send + Sync {
 }
 
 traits! {
+    unsupported, Method;
+
     /// `etcdserverpb.Lease`: keys that expire.
     Lease {
         /// Creates a lease.

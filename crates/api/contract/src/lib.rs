@@ -9,7 +9,7 @@
 //! A call takes its [`Caller`] and etcd's request. It returns etcd's answer, or a [`Status`] with
 //! etcd's code and text. Each method has a default that returns [`unsupported`], so an
 //! implementation writes only the calls that it has. A layer replaces some fields of [`Services`]
-//! with services that call the former ones.
+//! with services that call the former ones; [`forward!`] writes the calls that it does not change.
 //!
 //! # Invariants
 //!
@@ -32,6 +32,8 @@ mod caller;
 mod connection;
 mod contract;
 mod data;
+mod forward;
+mod own;
 pub mod refusal;
 mod request;
 mod spliced;
@@ -39,7 +41,6 @@ mod status;
 #[cfg(feature = "suite")]
 pub mod suite;
 mod trace;
-mod upgrade;
 #[cfg(feature = "v2")]
 pub mod v2;
 
@@ -53,8 +54,8 @@ pub use self::contract::{
     Unsupported, Watch,
 };
 pub use self::data::Data;
+pub use self::own::{Limits, Migrate, Upgrade};
 pub use self::request::{RequestGrant, Unfinished};
 pub use self::spliced::{Messages, RestOfRange, SplicedRange, WatchPiece, joined, recoded};
 pub use self::status::{exhausted, status, unsupported};
 pub use self::trace::{Attribute, OpenStep, Step, Trace, Tracer, Traces};
-pub use self::upgrade::Upgrade;

@@ -144,7 +144,7 @@ macro_rules! define_serve {
 with_methods!(define_serve);
 
 impl Routes {
-    /// Answers a call of one of etcdd's later services. Its answer is short.
+    /// Answers a call of one of etcdd's later services. Its answer has at most about 1 MiB.
     pub(crate) async fn serve_own(
         &self,
         method: OwnMethod,
@@ -152,17 +152,22 @@ impl Routes {
         request: Incoming,
     ) -> Result<Response<Body>, Status> {
         let (message, _grant) = self.read(caller, request).await?;
-        let upgrade = &self.services.upgrade;
+        macro_rules! call {
+            ($service:ident.$function:ident) => {{
+                let called = self.services.$service.$function(caller, unary::decode(message)?);
+                unary::response(&called.await?)
+            }};
+        }
         match method {
-            OwnMethod::UpgradeStatus => {
-                unary::response(&upgrade.upgrade_status(caller, unary::decode(message)?).await?)
-            }
-            OwnMethod::UpgradeFinish => {
-                unary::response(&upgrade.upgrade_finish(caller, unary::decode(message)?).await?)
-            }
-            OwnMethod::UpgradeFormerHash => {
-                unary::response(&upgrade.former_hash(caller, unary::decode(message)?).await?)
-            }
+            OwnMethod::LimitsChange => call!(limits.limits_change),
+            OwnMethod::LimitsList => call!(limits.limits_list),
+            OwnMethod::MigrateFinish => call!(migrate.migrate_finish),
+            OwnMethod::MigrateHash => call!(migrate.migrate_hash),
+            OwnMethod::MigrateReopen => call!(migrate.migrate_reopen),
+            OwnMethod::MigrateStatus => call!(migrate.migrate_status),
+            OwnMethod::UpgradeFinish => call!(upgrade.upgrade_finish),
+            OwnMethod::UpgradeFormerHash => call!(upgrade.former_hash),
+            OwnMethod::UpgradeStatus => call!(upgrade.upgrade_status),
             _ => Err(Status::unimplemented(format!("unknown method {}", method.path()))),
         }
     }

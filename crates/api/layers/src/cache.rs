@@ -50,6 +50,12 @@ struct Cache {
 
 #[async_trait]
 impl Kv for Cache {
+    services::forward! {
+        upstream.kv;
+        range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>;
+        range_stream_spliced(pb::RangeRequest) -> Messages<spliced::RangeStreamResponse>;
+    }
+
     async fn range(
         &self,
         caller: &Caller,
@@ -86,22 +92,6 @@ impl Kv for Cache {
         let answer = self.upstream.kv.range_spliced(caller, request).await?;
         read.end(encoded, answer.rest.is_none().then_some(&answer.first));
         Ok(answer)
-    }
-
-    async fn range_stream(
-        &self,
-        caller: &Caller,
-        request: pb::RangeRequest,
-    ) -> Result<Messages<pb::RangeStreamResponse>, Status> {
-        self.upstream.kv.range_stream(caller, request).await
-    }
-
-    async fn range_stream_spliced(
-        &self,
-        caller: &Caller,
-        request: pb::RangeRequest,
-    ) -> Result<Messages<spliced::RangeStreamResponse>, Status> {
-        self.upstream.kv.range_stream_spliced(caller, request).await
     }
 
     async fn put(
@@ -186,12 +176,13 @@ impl Kv for Cache {
 
 #[async_trait]
 impl Lease for Cache {
-    async fn lease_grant(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseGrantRequest,
-    ) -> Result<pb::LeaseGrantResponse, Status> {
-        self.upstream.lease.lease_grant(caller, request).await
+    services::forward! {
+        upstream.lease;
+        lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
+        lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
+            -> Messages<pb::LeaseKeepAliveResponse>;
+        lease_time_to_live(pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse;
+        lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
     }
 
     async fn lease_revoke(
@@ -206,30 +197,6 @@ impl Lease for Cache {
             .lease_revoke(caller, request)
             .await
             .inspect(|answer| write.end(answer.header))
-    }
-
-    async fn lease_keep_alive(
-        &self,
-        caller: &Caller,
-        requests: Messages<pb::LeaseKeepAliveRequest>,
-    ) -> Result<Messages<pb::LeaseKeepAliveResponse>, Status> {
-        self.upstream.lease.lease_keep_alive(caller, requests).await
-    }
-
-    async fn lease_time_to_live(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseTimeToLiveRequest,
-    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        self.upstream.lease.lease_time_to_live(caller, request).await
-    }
-
-    async fn lease_leases(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseLeasesRequest,
-    ) -> Result<pb::LeaseLeasesResponse, Status> {
-        self.upstream.lease.lease_leases(caller, request).await
     }
 }
 
@@ -256,6 +223,12 @@ impl Lock for Cache {
 
 #[async_trait]
 impl Election for Cache {
+    services::forward! {
+        upstream.election;
+        leader(elect::LeaderRequest) -> elect::LeaderResponse;
+        observe(elect::LeaderRequest) -> Messages<elect::LeaderResponse>;
+    }
+
     async fn campaign(
         &self,
         caller: &Caller,
@@ -280,22 +253,6 @@ impl Election for Cache {
             .proclaim(caller, request)
             .await
             .inspect(|answer| write.end(answer.header))
-    }
-
-    async fn leader(
-        &self,
-        caller: &Caller,
-        request: elect::LeaderRequest,
-    ) -> Result<elect::LeaderResponse, Status> {
-        self.upstream.election.leader(caller, request).await
-    }
-
-    async fn observe(
-        &self,
-        caller: &Caller,
-        request: elect::LeaderRequest,
-    ) -> Result<Messages<elect::LeaderResponse>, Status> {
-        self.upstream.election.observe(caller, request).await
     }
 
     async fn resign(

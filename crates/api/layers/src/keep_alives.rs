@@ -94,20 +94,12 @@ impl KeepAlives {
 
 #[async_trait]
 impl Lease for KeepAlives {
-    async fn lease_grant(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseGrantRequest,
-    ) -> Result<pb::LeaseGrantResponse, Status> {
-        self.upstream.lease_grant(caller, request).await
-    }
-
-    async fn lease_revoke(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseRevokeRequest,
-    ) -> Result<pb::LeaseRevokeResponse, Status> {
-        self.upstream.lease_revoke(caller, request).await
+    services::forward! {
+        upstream;
+        lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
+        lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
+        lease_time_to_live(pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse;
+        lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
     }
 
     async fn lease_keep_alive(
@@ -122,22 +114,6 @@ impl Lease for KeepAlives {
         };
         let answers = requests.map_ok(renew).try_buffered(RENEWALS_MAX).boxed();
         Ok(stream::try_unfold((answers, failure), next_answer).boxed())
-    }
-
-    async fn lease_time_to_live(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseTimeToLiveRequest,
-    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        self.upstream.lease_time_to_live(caller, request).await
-    }
-
-    async fn lease_leases(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseLeasesRequest,
-    ) -> Result<pb::LeaseLeasesResponse, Status> {
-        self.upstream.lease_leases(caller, request).await
     }
 }
 

@@ -9,10 +9,10 @@ use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::limits::{LimitAction, LimitChange, LimitList};
 use proto::mvccpb::KeyValue;
-use proto::{Reason, etcdserverpb as pb, inspectpb, v3electionpb as elect, v3lockpb};
+use proto::{Reason, etcdserverpb as pb, inspectpb, limitspb, v3electionpb as elect, v3lockpb};
 use services::{
-    Caller, Election, Inspect, Kv, Lease, Lock, Maintenance, Messages, Services, Status, Watch,
-    async_trait, status,
+    Caller, Election, Inspect, Kv, Lease, Limits, Lock, Maintenance, Messages, Services, Status,
+    Watch, async_trait, status,
 };
 
 use crate::keys::{KeyRange, LOWEST};
@@ -36,6 +36,7 @@ pub fn namespace(mut services: Services, prefix: Bytes) -> Services {
         services.lock = layer.clone();
         services.election = layer.clone();
         services.maintenance = layer.clone();
+        services.limits = layer.clone();
         services.inspect = layer;
     }
     services
@@ -100,6 +101,19 @@ impl Prefix {
         })
     }
 
+    fn add_to_limit(&self, change: &mut LimitChange) {
+        match change {
+            LimitChange::SetQuota(quota) => self.add(&mut quota.prefix),
+            LimitChange::DeleteQuota(prefix) => self.add(prefix),
+            _ => {}
+        }
+    }
+
+    fn remove_from_limits(&self, list: &mut LimitList) -> Result<(), Status> {
+        list.quotas.retain(|quota| self.removed(&quota.prefix).is_some());
+        list.quotas.iter_mut().try_for_each(|quota| self.remove(&mut quota.prefix))
+    }
+
     pub(crate) fn removed(&self, key: &Bytes) -> Option<Bytes> {
         key.starts_with(&self.0.key).then(|| key.slice(self.0.key.len()..))
     }
@@ -145,6 +159,11 @@ impl Prefix {
 
 #[async_trait]
 impl Kv for Namespace {
+    services::forward! {
+        upstream.kv;
+        compact(pb::CompactionRequest) -> pb::CompactionResponse;
+    }
+
     async fn range(
         &self,
         caller: &Caller,
@@ -200,14 +219,6 @@ impl Kv for Namespace {
         self.prefix.remove_from_txn(&mut response)?;
         Ok(response)
     }
-
-    async fn compact(
-        &self,
-        caller: &Caller,
-        request: pb::CompactionRequest,
-    ) -> Result<pb::CompactionResponse, Status> {
-        self.upstream.kv.compact(caller, request).await
-    }
 }
 
 #[async_trait]
@@ -236,28 +247,13 @@ impl Watch for Namespace {
 
 #[async_trait]
 impl Lease for Namespace {
-    async fn lease_grant(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseGrantRequest,
-    ) -> Result<pb::LeaseGrantResponse, Status> {
-        self.upstream.lease.lease_grant(caller, request).await
-    }
-
-    async fn lease_revoke(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseRevokeRequest,
-    ) -> Result<pb::LeaseRevokeResponse, Status> {
-        self.upstream.lease.lease_revoke(caller, request).await
-    }
-
-    async fn lease_keep_alive(
-        &self,
-        caller: &Caller,
-        requests: Messages<pb::LeaseKeepAliveRequest>,
-    ) -> Result<Messages<pb::LeaseKeepAliveResponse>, Status> {
-        self.upstream.lease.lease_keep_alive(caller, requests).await
+    services::forward! {
+        upstream.lease;
+        lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
+        lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
+        lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
+            -> Messages<pb::LeaseKeepAliveResponse>;
+        lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
     }
 
     async fn lease_time_to_live(
@@ -269,14 +265,6 @@ impl Lease for Namespace {
         let keys = response.keys.iter().filter_map(|key| self.prefix.removed(key));
         response.keys = keys.filter(|key| !key.is_empty()).collect();
         Ok(response)
-    }
-
-    async fn lease_leases(
-        &self,
-        caller: &Caller,
-        request: pb::LeaseLeasesRequest,
-    ) -> Result<pb::LeaseLeasesResponse, Status> {
-        self.upstream.lease.lease_leases(caller, request).await
     }
 }
 
@@ -361,64 +349,18 @@ impl Election for Namespace {
 
 #[async_trait]
 impl Maintenance for Namespace {
-    async fn alarm(
-        &self,
-        caller: &Caller,
-        request: pb::AlarmRequest,
-    ) -> Result<pb::AlarmResponse, Status> {
-        self.upstream.maintenance.alarm(caller, request).await
+    services::forward! {
+        upstream.maintenance;
+        alarm(pb::AlarmRequest) -> pb::AlarmResponse;
+        status(pb::StatusRequest) -> pb::StatusResponse;
+        defragment(pb::DefragmentRequest) -> pb::DefragmentResponse;
+        hash(pb::HashRequest) -> pb::HashResponse;
+        hash_kv(pb::HashKvRequest) -> pb::HashKvResponse;
+        snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
+        move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
     }
 
-    async fn status(
-        &self,
-        caller: &Caller,
-        request: pb::StatusRequest,
-    ) -> Result<pb::StatusResponse, Status> {
-        self.upstream.maintenance.status(caller, request).await
-    }
-
-    async fn defragment(
-        &self,
-        caller: &Caller,
-        request: pb::DefragmentRequest,
-    ) -> Result<pb::DefragmentResponse, Status> {
-        self.upstream.maintenance.defragment(caller, request).await
-    }
-
-    async fn hash(
-        &self,
-        caller: &Caller,
-        request: pb::HashRequest,
-    ) -> Result<pb::HashResponse, Status> {
-        self.upstream.maintenance.hash(caller, request).await
-    }
-
-    async fn hash_kv(
-        &self,
-        caller: &Caller,
-        request: pb::HashKvRequest,
-    ) -> Result<pb::HashKvResponse, Status> {
-        self.upstream.maintenance.hash_kv(caller, request).await
-    }
-
-    async fn snapshot(
-        &self,
-        caller: &Caller,
-        request: pb::SnapshotRequest,
-    ) -> Result<Messages<pb::SnapshotResponse>, Status> {
-        self.upstream.maintenance.snapshot(caller, request).await
-    }
-
-    async fn move_leader(
-        &self,
-        caller: &Caller,
-        request: pb::MoveLeaderRequest,
-    ) -> Result<pb::MoveLeaderResponse, Status> {
-        self.upstream.maintenance.move_leader(caller, request).await
-    }
-
-    /// Lists and changes only the quotas within the namespace. The empty prefix stands for all of
-    /// it.
+    /// Released clients list and change limits by this call.
     async fn downgrade(
         &self,
         caller: &Caller,
@@ -428,21 +370,41 @@ impl Maintenance for Namespace {
         if action == Some(LimitAction::Change) {
             let mut change = LimitChange::from_argument(&request.version)
                 .ok_or_else(|| Status::invalid_argument("the change of a limit is malformed"))?;
-            match &mut change {
-                LimitChange::SetQuota(quota) => self.prefix.add(&mut quota.prefix),
-                LimitChange::DeleteQuota(prefix) => self.prefix.add(prefix),
-                _ => {}
-            }
+            self.prefix.add_to_limit(&mut change);
             request = change.request();
         }
         let mut response = self.upstream.maintenance.downgrade(caller, request).await?;
         if action.is_some() {
             let mut list = LimitList::from_answer(&response.version)
                 .ok_or_else(|| Status::internal("the cluster's list of limits is malformed"))?;
-            list.quotas.retain(|quota| self.prefix.removed(&quota.prefix).is_some());
-            list.quotas.iter_mut().try_for_each(|quota| self.prefix.remove(&mut quota.prefix))?;
+            self.prefix.remove_from_limits(&mut list)?;
             response.version = list.to_answer();
         }
+        Ok(response)
+    }
+}
+
+/// Lists and changes only the quotas within the namespace. The empty prefix stands for all of it.
+#[async_trait]
+impl Limits for Namespace {
+    async fn limits_list(
+        &self,
+        caller: &Caller,
+        request: limitspb::ListRequest,
+    ) -> Result<limitspb::LimitsResponse, Status> {
+        let mut response = self.upstream.limits.limits_list(caller, request).await?;
+        self.prefix.remove_from_limits(response.limits.get_or_insert_default())?;
+        Ok(response)
+    }
+
+    async fn limits_change(
+        &self,
+        caller: &Caller,
+        mut request: limitspb::ChangeRequest,
+    ) -> Result<limitspb::LimitsResponse, Status> {
+        request.limit_change.iter_mut().for_each(|change| self.prefix.add_to_limit(change));
+        let mut response = self.upstream.limits.limits_change(caller, request).await?;
+        self.prefix.remove_from_limits(response.limits.get_or_insert_default())?;
         Ok(response)
     }
 }

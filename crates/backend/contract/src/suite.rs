@@ -153,27 +153,6 @@ fn number_at(view: &dyn View, table: Table, key: &[u8]) -> u32 {
 
 /// About 100 bytes that depend on the seed. They make an engine with small limits write files.
 fn filler(seed: u32) -> Vec<u8> {
-    let mut random = Random(u64::from(seed));
-    format!("{seed:08} ").into_bytes().into_iter().chain((0..91).map(|_| random.byte())).collect()
-}
-
-/// A pseudo-random generator that yields the same numbers in every run.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.next() % bound as u64).expect("it is below a usize")
-    }
-
-    fn byte(&mut self) -> u8 {
-        self.next().to_le_bytes()[0]
-    }
+    let mut random = fastrand::Rng::with_seed(u64::from(seed));
+    format!("{seed:08} ").into_bytes().into_iter().chain((0..91).map(|_| random.u8(..))).collect()
 }

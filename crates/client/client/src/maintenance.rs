@@ -1,7 +1,6 @@
 //! Calls of etcd's maintenance service. Most of them concern one member. A client with several
 //! endpoints sends them to the next member in turn; [`Client::at`] creates a client of one member.
 
-use proto::MigrationAction;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{
@@ -100,19 +99,6 @@ impl Client {
     ) -> Result<DowngradeResponse, Error> {
         let request = DowngradeRequest { action: action.into(), version };
         self.call(request, send!(maintenance.downgrade)).await
-    }
-
-    /// Examines, closes or opens a cluster that moves between etcd and etcdd. The action describes
-    /// its argument and its answer.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call. etcd refuses all of
-    /// these actions. If the cluster cannot be closed or opened, the code is `FailedPrecondition`,
-    /// and the message has the reasons.
-    pub async fn migrate(&self, action: MigrationAction, argument: &str) -> Result<String, Error> {
-        let request = DowngradeRequest { action: action.number(), version: argument.to_owned() };
-        Ok(self.call(request, send!(maintenance.downgrade)).await?.version)
     }
 
     /// A copy of a member's database. The client's timeout does not apply to it.

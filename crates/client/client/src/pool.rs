@@ -271,7 +271,7 @@ fn link(
     let confirming = Confirming { connector, timeout, sockets: Arc::clone(&sockets) };
     let grpc = Grpc::new(endpoint.connect_with_connector_lazy(confirming))
         .max_decoding_message_size(options.receive_bytes_max);
-    let services = Services::with_upgrade_of(Arc::new(MemberConnection {
+    let services = Services::all_of(Arc::new(MemberConnection {
         grpc,
         send_bytes_max: options.send_bytes_max,
     }));

@@ -63,12 +63,7 @@ impl Client {
 
     fn remote_with(&self, retrying: Option<Duration>, tokens: Option<Arc<Tokens>>) -> Services {
         let pool = Arc::clone(&self.pool);
-        Services::with_upgrade_of(Arc::new(Remote {
-            pool,
-            timeout: self.timeout,
-            retrying,
-            tokens,
-        }))
+        Services::all_of(Arc::new(Remote { pool, timeout: self.timeout, retrying, tokens }))
     }
 }
 

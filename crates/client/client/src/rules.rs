@@ -5,8 +5,8 @@ use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::request_op::Request;
 use proto::limits::LimitAction;
 use proto::{
-    MigrationAction, OUT_OF_SERVICE, Reason, etcdserverpb as pb, health, inspectpb, repairpb,
-    upgradepb, v3electionpb, v3lockpb,
+    MigrationAction, OUT_OF_SERVICE, Reason, etcdserverpb as pb, health, inspectpb, limitspb,
+    migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
 };
 use tonic::Code;
 
@@ -89,10 +89,10 @@ rules! {
         pb::AuthenticateRequest, pb::AuthUserGetRequest, pb::AuthUserListRequest,
         pb::AuthRoleGetRequest, pb::AuthRoleListRequest, v3electionpb::LeaderRequest,
         health::HealthCheckRequest, health::HealthListRequest, inspectpb::UsageRequest,
-        inspectpb::TopRequest;
+        inspectpb::TopRequest, limitspb::ListRequest, migratepb::StatusRequest;
     Always, Unlimited:
         pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest, upgradepb::StatusRequest,
-        upgradepb::FinishRequest;
+        upgradepb::FinishRequest, migratepb::HashRequest;
     IfUndone, Short:
         pb::PutRequest, pb::DeleteRangeRequest, pb::LeaseGrantRequest, pb::LeaseRevokeRequest,
         pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest,
@@ -101,7 +101,8 @@ rules! {
         pb::AuthUserChangePasswordRequest, pb::AuthUserGrantRoleRequest,
         pb::AuthUserRevokeRoleRequest, pb::AuthRoleAddRequest, pb::AuthRoleDeleteRequest,
         pb::AuthRoleGrantPermissionRequest, pb::AuthRoleRevokePermissionRequest,
-        v3lockpb::UnlockRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest;
+        v3lockpb::UnlockRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest,
+        limitspb::ChangeRequest, migratepb::FinishRequest, migratepb::ReopenRequest;
     IfUndone, Unlimited:
         pb::DefragmentRequest, v3lockpb::LockRequest, v3electionpb::CampaignRequest,
         repairpb::MemberRepairRequest;

@@ -2,12 +2,12 @@
 
 use futures_util::TryStreamExt;
 use proto::{
-    Method, OwnMethod, etcdserverpb as pb, health, inspectpb, repairpb, spliced, upgradepb,
-    v3electionpb, v3lockpb,
+    Method, OwnMethod, etcdserverpb as pb, health, inspectpb, limitspb, migratepb, repairpb,
+    spliced, upgradepb, v3electionpb, v3lockpb,
 };
 use services::{
-    Auth, Caller, Cluster, Election, Health, Inspect, Kv, Lease, Lock, Maintenance, Messages,
-    Repair, SplicedRange, Upgrade, Watch, WatchPiece, async_trait,
+    Auth, Caller, Cluster, Election, Health, Inspect, Kv, Lease, Limits, Lock, Maintenance,
+    Messages, Migrate, Repair, SplicedRange, Upgrade, Watch, WatchPiece, async_trait,
 };
 use tonic::Status;
 
@@ -153,6 +153,16 @@ calls! {
 
 calls! {
     OwnMethod;
+    limits: Limits {
+        unary LimitsList limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
+        unary LimitsChange limits_change(limitspb::ChangeRequest) -> limitspb::LimitsResponse;
+    }
+    migrate: Migrate {
+        unary MigrateStatus migrate_status(migratepb::StatusRequest) -> migratepb::StatusResponse;
+        unary MigrateHash migrate_hash(migratepb::HashRequest) -> migratepb::HashResponse;
+        unary MigrateFinish migrate_finish(migratepb::FinishRequest) -> migratepb::FinishResponse;
+        unary MigrateReopen migrate_reopen(migratepb::ReopenRequest) -> migratepb::ReopenResponse;
+    }
     upgrade: Upgrade {
         unary UpgradeStatus upgrade_status(upgradepb::StatusRequest) -> upgradepb::StatusResponse;
         unary UpgradeFinish upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;

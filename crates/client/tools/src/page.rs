@@ -3,14 +3,10 @@
 use std::error::Error;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Limited};
-use hyper::client::conn::http1;
+use hyper::StatusCode;
 use hyper::http::response::Parts;
-use hyper::{Request, StatusCode, Uri, header};
-use tls::Connector;
-use tokio::task::JoinSet;
+use tls::{Connector, http1};
 use tokio::time::timeout;
-use tower_service::Service;
 use urls::Target;
 
 /// The page of metrics has less than 1 MiB, even with `--metrics=extensive`.
@@ -44,20 +40,10 @@ async fn fetch(
     path: &str,
     tls: Option<&tls::Settings>,
 ) -> Result<(Parts, String), Box<dyn Error + Send + Sync>> {
-    let target = Target::parse(endpoint, tls.is_some())?;
-    let mut connector =
+    let Target { uri, socket } = Target::parse(endpoint, tls.is_some())?;
+    let connector =
         Connector::new(&tls.cloned().unwrap_or_default(), &[]).with_proxy_of_environment();
-    if let Some(path) = target.socket {
-        connector = connector.with_unix_socket(path);
-    }
-    let uri: Uri = target.uri.parse()?;
-    let host = uri.authority().map_or("", |authority| authority.as_str());
-    let request = Request::get(path).header(header::HOST, host).body(String::new())?;
-    let (mut sender, connection) = http1::handshake(connector.call(uri).await?).await?;
-    // Errors of the connection also reach the sender.
-    let mut tasks = JoinSet::new();
-    tasks.spawn(connection);
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, PAGE_BYTES_MAX).collect().await?.to_bytes();
+    let page = http1::get(connector, (&uri, socket), path, PAGE_BYTES_MAX).await?;
+    let (head, body) = page.into_parts();
     Ok((head, String::from_utf8_lossy(&body).into_owned()))
 }

@@ -7,10 +7,9 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::client::conn::http1;
 use hyper::{Method, StatusCode, Uri, header};
 use tls::Connector;
-use tokio::task::JoinSet;
+use tls::http1::Connection;
 use tokio::time::timeout;
 use tower_service::Service;
 use urls::Target;
@@ -176,14 +175,10 @@ impl Client {
         }
         let stream = connector.call(endpoint.uri.clone()).await;
         let stream = stream.map_err(|error| unsent(dial_words(&error)))?;
-        let handshake = http1::handshake::<_, String>(stream).await;
-        let (mut sender, connection) = handshake.map_err(|error| unsent(tls::innermost(&error)))?;
-        // Errors of the connection also reach the sender. Dropping the set closes the connection.
-        let mut tasks = JoinSet::new();
-        tasks.spawn(connection);
-
+        let connection = Connection::over(stream).await;
+        let mut connection = connection.map_err(|error| unsent(tls::innermost(&error)))?;
         let limit = self.options.header_timeout.filter(|_| !request.is_long_poll);
-        let Some(response) = within(limit, sender.send_request(message)).await else {
+        let Some(response) = within(limit, connection.send(message)).await else {
             return Err(sent(format!(
                 "client: endpoint {} exceeded header timeout",
                 endpoint.text

@@ -66,6 +66,16 @@ pub enum Effect {
         /// The leader's term.
         term: Term,
     },
+    /// The leader's log contradicts an entry that this member has committed. Stop at once, and
+    /// change no data. The node ignores its peers from here on.
+    ForeignHistory {
+        /// The leader.
+        leader: NodeId,
+        /// The position that this member has committed.
+        committed: units::Position,
+        /// A position in the leader's log.
+        seen: units::Position,
+    },
     /// The term, its leader or this member's role has changed.
     Leadership(Leadership),
     /// The log lacks entries that this member has acknowledged, so it may lack votes too. Stop at

@@ -159,6 +159,11 @@ pub enum Event {
         /// The marker of that effect.
         marker: Marker,
     },
+    /// A [distrusting](crate::Node::distrusting) node may vote for a peer, and follow it.
+    Trust {
+        /// The peer; `None` stands for all.
+        peer: Option<NodeId>,
+    },
     /// The transport has lost frames to a peer.
     Unreachable {
         /// The peer.

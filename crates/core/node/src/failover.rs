@@ -5,6 +5,7 @@ use units::{ConfState, NodeId, Time};
 
 use crate::attempts::{Attempts, Route};
 use crate::binding::{Acceptor, Forwarder};
+use crate::policy::Policy;
 use crate::stall::StallWatch;
 use crate::succession::{Step, Succession};
 use crate::{Effect, Intake};
@@ -17,8 +18,7 @@ pub(crate) struct Failover {
     pub(crate) acceptor: Acceptor,
     pub(crate) succession: Succession,
     stall: StallWatch,
-    /// Whether a journal stores the entries. They then depend on no peer and on no member's disk.
-    has_journal: bool,
+    policy: Policy,
 }
 
 impl Failover {
@@ -26,6 +26,7 @@ impl Failover {
         id: NodeId,
         first_read: ReadTicket,
         timing: FailoverTiming,
+        policy: Policy,
         consensus: &dyn Consensus,
     ) -> Self {
         let mut succession = Succession::new(id, timing);
@@ -36,7 +37,7 @@ impl Failover {
             acceptor: Acceptor::default(),
             succession,
             stall: StallWatch::new(timing),
-            has_journal: consensus.has_journal(),
+            policy,
         }
     }
 
@@ -45,8 +46,9 @@ impl Failover {
     pub(crate) fn route(&self, status: &Status) -> Route {
         let term = status.term;
         match (status.role, status.leader) {
-            // A journal can lose a batch of a leader that has no peers.
-            (Role::Leader, _) if status.peers.is_empty() && !self.has_journal => Route::Untracked,
+            (Role::Leader, _) if status.peers.is_empty() && self.policy.logs_are_durable => {
+                Route::Untracked
+            }
             (Role::Leader, _) => Route::Own { term },
             (_, Some(leader)) if self.forwarder.may_bind(term) => Route::Bound { leader, term },
             _ => Route::Unbound { term },
@@ -69,7 +71,7 @@ impl Failover {
     ) -> Option<Effect> {
         // Consensus may have given up a transfer of leadership.
         self.acceptor.release(now, consensus, intake);
-        if self.has_journal || consensus.leadership().role != Role::Leader {
+        if !self.policy.logs_are_durable || consensus.leadership().role != Role::Leader {
             return None;
         }
         let (to, lag) = self.stall.sample(now, &consensus.status())?;

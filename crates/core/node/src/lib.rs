@@ -34,9 +34,8 @@
 //!
 //! # A journal
 //!
-//! If consensus [has a journal](consensus::Consensus::has_journal), the node passes its calls on
-//! ([`Node::poll_journal`]). It binds and repeats proposals as above. It counts no quorum, leaves
-//! elections to consensus, and installs only the journal's checkpoints.
+//! The node passes the calls of consensus to a journal on ([`Node::poll_journal`]). `policy.rs` has
+//! everything else that differs between the kinds of consensus.
 //!
 //! # What it does not know
 //!
@@ -59,9 +58,11 @@ mod effect;
 mod event;
 mod failover;
 pub mod frame;
+mod history;
 mod intake;
 mod membership;
 mod node;
+mod policy;
 mod proposals;
 mod reads;
 mod snapshots;

@@ -15,8 +15,10 @@ use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time, pl
 use crate::acknowledged::Acknowledged;
 use crate::attempts::Route;
 use crate::failover::Failover;
+use crate::history::{Trust, contradiction};
 use crate::intake::{Admission, Intake};
 use crate::membership::{Membership, decode_change, encode_change};
+use crate::policy::Policy;
 use crate::proposals::Forwarded;
 use crate::proposals::{Group, Payload, Proposal, Proposals};
 use crate::reads::Reads;
@@ -62,8 +64,13 @@ pub struct Node {
     consensus: Box<dyn Consensus>,
     leadership: Leadership,
     admission: Admission,
-    /// `None` after [`Effect::Outdated`].
+    policy: Policy,
+    /// `None` after [`Effect::Outdated`] or [`Effect::ForeignHistory`].
     acknowledged: Option<Acknowledged>,
+    /// `None` if all peers are trusted.
+    trust: Option<Trust>,
+    /// The last position that was handed to the state machine.
+    committed: Position,
     /// The newest term whose leader accepts no commands.
     closed_term: Option<Term>,
     proposals: Proposals,
@@ -118,16 +125,20 @@ impl Node {
             "the consensus machine starts at another index"
         );
         let leadership = Leadership { term: status.term, leader: status.leader, role: status.role };
+        let policy = Policy::of(&*consensus);
         let failover = consensus
             .failover_timing()
-            .map(|timing| Failover::new(config.id, config.first_read, timing, &*consensus));
+            .map(|timing| Failover::new(config.id, config.first_read, timing, policy, &*consensus));
         Self {
             id: config.id,
             now: Time::ZERO,
             leadership,
             consensus,
             admission: Admission::open(),
+            policy,
             acknowledged: Some(Acknowledged::before(&status)),
+            trust: None,
+            committed: start.applied.position,
             closed_term: None,
             proposals: Proposals::default(),
             forwarded: Forwarded::default(),
@@ -154,6 +165,13 @@ impl Node {
     #[must_use]
     pub fn without_binding(self) -> Self {
         Self { failover: None, ..self }
+    }
+
+    /// Lets the new node of a founder ignore each peer that has had a leader, until
+    /// [`Event::Trust`] names it.
+    #[must_use]
+    pub fn distrusting(self) -> Self {
+        Self { trust: Some(Trust::default()), ..self }
     }
 
     /// Handles an event.
@@ -210,6 +228,8 @@ impl Node {
                 self.trim.trimmed(&marker);
                 self.hide(&marker);
             }
+            Event::Trust { peer: Some(peer) } => self.trust.iter_mut().for_each(|it| it.add(peer)),
+            Event::Trust { peer: None } => self.trust = None,
             Event::Unreachable { peer } => self.consensus.unreachable(peer),
             Event::Withdraw { ticket } => self.withdraw(ticket),
         }
@@ -262,12 +282,6 @@ impl Node {
         self.effects.pop_front()
     }
 
-    /// Whether a journal orders and stores the entries, see [`Consensus::has_journal`].
-    #[must_use]
-    pub fn has_journal(&self) -> bool {
-        self.consensus.has_journal()
-    }
-
     /// The next effect that concerns the journal. The owner calls this after [`poll`](Self::poll)
     /// has returned `None`, until it returns `None` too.
     pub fn poll_journal(&mut self) -> Option<JournalEffect> {
@@ -287,7 +301,7 @@ impl Node {
     /// Lets a node with a journal trim its log up to the applied index, because a start reads the
     /// entries that the engine lacks from the journal. The call has no effect on other nodes.
     pub fn trim_applied(&mut self) {
-        if self.has_journal() {
+        if !self.policy.logs_are_durable {
             self.trim.durable(self.applied);
             self.trim();
         }
@@ -333,8 +347,7 @@ impl Node {
     fn peer_down(&mut self, peer: NodeId) {
         // The report may be about a leader that consensus has not reported yet.
         self.drain();
-        if self.has_journal() {
-            // The journal shows whether the leader is alive, so no quorum of peers is needed.
+        if !self.policy.peers_elect {
             self.consensus.unreachable(peer);
             self.consensus.peer_is_down(peer);
             if self.leadership.leader == Some(peer) {
@@ -484,10 +497,8 @@ impl Node {
             self.frames_refused += 1;
             return;
         };
-        let Some(acknowledged) = &self.acknowledged else { return };
-        if let Some(index) = acknowledged.exceeded_by(&decoded.message) {
-            self.acknowledged = None;
-            return self.effects.push_back(Effect::Outdated { leader: from, index });
+        if !self.shares_history(&decoded.message) {
+            return;
         }
         let term = decoded.message.term;
         match decoded.intake {
@@ -512,6 +523,30 @@ impl Node {
             }
             (message, _) => self.consensus.step(self.now, message),
         }
+    }
+
+    /// Whether consensus may get a peer's message. Stops the member if the message shows that it
+    /// has lost entries, or that the leader has.
+    fn shares_history(&mut self, message: &Message) -> bool {
+        let Some(acknowledged) = &self.acknowledged else { return false };
+        if self.trust.as_ref().is_some_and(|trust| !trust.admits(message)) {
+            return false;
+        }
+        let (leader, committed) = (message.from, self.committed);
+        let is_current = self.policy.peers_elect && message.term >= Some(self.leadership.term);
+        let stop = if let Some(index) = acknowledged.exceeded_by(message) {
+            Effect::Outdated { leader, index }
+        } else if let Some(seen) = contradiction(committed, message)
+            && is_current
+            && self.membership.conf_state().contains(leader)
+        {
+            Effect::ForeignHistory { leader, committed, seen }
+        } else {
+            return true;
+        };
+        self.acknowledged = None;
+        self.effects.push_back(stop);
+        false
     }
 
     fn receive_bound(
@@ -621,9 +656,8 @@ impl Node {
         if self.snapshots.has_arrived() {
             self.snapshots.settle(self.now, &self.consensus.status().peers);
         }
-        // With a journal, entries are applied before the log has synced them, and no peer needs
-        // them.
-        let synced = self.has_journal().then(|| self.consensus.status().persisted);
+        // The entries of a cache are applied before it has synced them, and no peer needs them.
+        let synced = (!self.policy.logs_are_durable).then(|| self.consensus.status().persisted);
         if let Some(marker) = self.trim.due(synced.or(self.snapshots.lowest())) {
             self.effects.push_back(Effect::Trim { marker });
         }
@@ -645,7 +679,7 @@ impl Node {
     }
 
     fn snapshot_received(&mut self, from: NodeId, header: &Bytes, spool: SpoolTicket) {
-        let decoded = if self.has_journal() && from == self.id {
+        let decoded = if self.policy.fetches_snapshots && from == self.id {
             frame::decode_checkpoint(self.id, header)
         } else {
             frame::decode(from, self.id, header).map(|(message, _)| message)
@@ -653,7 +687,8 @@ impl Node {
         match decoded {
             Ok(message)
                 if matches!(message.body, Body::Snapshot { .. })
-                    && !self.snapshots.is_installing() =>
+                    && !self.snapshots.is_installing()
+                    && self.shares_history(&message) =>
             {
                 // If consensus needs the snapshot, `drain` takes it from `offered`.
                 self.offered = Some(spool);
@@ -685,12 +720,12 @@ impl Node {
         );
         self.snapshots.installed();
         self.applied = marker.position.index;
-        self.hidden = marker.position.index;
+        (self.hidden, self.committed) = (marker.position.index, marker.position);
         self.trim.installed(marker);
         let removed = self.membership.update(marker.conf_state.clone());
         // A leader sends snapshots only to members, but a checkpoint can contain a removal.
         assert!(
-            !removed || self.has_journal(),
+            !removed || self.policy.fetches_snapshots,
             "the installed snapshot's configuration lacks this member"
         );
         // The held writes precede those that consensus requests from here on.
@@ -810,7 +845,8 @@ impl Node {
         let before = self.applying.back().map_or(self.applied, |(end, _)| end.index);
         assert_eq!(first.index, before.next(), "consensus handed out entries with a gap");
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
-        self.applying.push_back((Position { term: last.term, index: last.index }, bytes));
+        self.committed = Position { term: last.term, index: last.index };
+        self.applying.push_back((self.committed, bytes));
         for entry in &entries {
             if entry.term > self.opening.term {
                 self.opening = Position { term: entry.term, index: entry.index };

@@ -40,6 +40,15 @@ pub enum Effect<'a> {
         /// The term.
         term: Term,
     },
+    /// As [`node::Effect::ForeignHistory`]: the member must stop.
+    ForeignHistory {
+        /// The leader.
+        leader: NodeId,
+        /// The position that this member has committed.
+        committed: units::Position,
+        /// A position in the leader's log.
+        seen: units::Position,
+    },
     /// As [`node::Effect::Outdated`]: the member must stop.
     Outdated {
         /// The leader that has received the acknowledgement.

@@ -223,6 +223,9 @@ impl<M: StateMachine> Orderer<M> {
                 Effect::Leadership(leadership)
             }
             NodeEffect::DiscardSnapshot { spool } => Effect::DiscardSnapshot { spool },
+            NodeEffect::ForeignHistory { leader, committed, seen } => {
+                Effect::ForeignHistory { leader, committed, seen }
+            }
             NodeEffect::HandingOver { to, lag } => Effect::HandingOver { to, lag },
             NodeEffect::Outdated { leader, index } => Effect::Outdated { leader, index },
             NodeEffect::ReadDone { ticket } => {

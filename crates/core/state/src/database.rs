@@ -14,7 +14,7 @@
 //!
 //! Members of an open cluster exchange files that keep their versions: see `database/open.rs`.
 
-mod load;
+mod loading;
 mod open;
 
 use alloc::format;
@@ -27,12 +27,12 @@ use proto::limits::RECORD_KEY;
 use serde_json::json;
 use units::{NodeId, Revision};
 
-pub use self::load::{Bucket, Compactions, File, bump, load, load_limits, set_members};
+pub use self::loading::{Bucket, Compactions, File, bump, compare, load, load_limits, set_members};
 pub use self::open::{OpenState, dump_open, stream_open, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};
-use crate::limits::Limits;
 use crate::published::Published;
-use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES, is_first_auth_revision};
+use crate::records::limits::Limits;
+use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
 pub use mvcc::Stored;
 
 /// The bucket of the cluster's version.
@@ -131,44 +131,6 @@ pub fn dump<E>(
         }
     }
     Ok(Ok(()))
-}
-
-/// Compares the keys, leases, users, roles, alarms, limits and the v2 store of a state with those
-/// of a file, record by record. Returns the number of records.
-///
-/// # Errors
-///
-/// A fault of the engine or of the file, or the first record that differs.
-pub fn compare(published: &Published, file: &File<'_>) -> Result<u64, Fault> {
-    let mut count = 0;
-    for (name, origin) in BUCKETS {
-        if matches!(origin, Origin::Computed(_)) {
-            continue;
-        }
-        let differs = |key: &[u8]| file.damaged(name, key, "it differs from its copy");
-        let is_optional = |key: &[u8], value: &[u8]| match origin {
-            Origin::Table(table) => is_first_auth_revision(table, key, value),
-            // The keyspace does not store the empty record of `--bump-revision`.
-            Origin::Versions => value.is_empty(),
-            Origin::Limits | Origin::V2 | Origin::Computed(_) => false,
-        };
-        let mut theirs = (file.bucket)(name)?
-            .filter(|record| !matches!(record, Ok((key, value)) if is_optional(key, value)));
-        origin.each(published, &mut |key, value| {
-            count += 1;
-            if is_optional(key, value) {
-                return Ok(());
-            }
-            match theirs.next().transpose()? {
-                Some(record) if record.0 == key && record.1 == value => Ok(()),
-                _ => Err(differs(key)),
-            }
-        })??;
-        if let Some((key, _)) = theirs.next().transpose()? {
-            return Err(differs(&key));
-        }
-    }
-    Ok(count)
 }
 
 /// The level to which a cluster must be raised after its state was [loaded](load()), so that older

@@ -10,50 +10,45 @@ use proto::describe::{cut, delete_range, put};
 pub use proto::describe::{range, txn};
 
 use crate::Command;
-use crate::envelope::{Envelope, limit_change};
-use crate::open::{ClusterTransition, transition};
+use crate::codec::operation::{ClusterTransition, Operation};
 
 /// Describes a command.
 #[must_use]
 pub fn command(command: &Command) -> String {
     let id = command.header.as_ref().map_or(command.id, |header| header.id);
-    let what = if let Some(request) = &command.put {
-        format!("put:<{}>", put(request))
-    } else if let Some(request) = &command.txn {
-        format!("txn:<{}>", txn(request))
-    } else if let Some(request) = &command.delete_range {
-        format!("delete_range:{{{}}}", delete_range(request))
-    } else if let Some(envelope) = Envelope::of(command) {
-        format!("v2:{{size:{}}}", envelope.bytes())
-    } else if let Some(change) = limit_change(command) {
-        format!("change_limits:{{size:{}}}", change.len())
-    } else if let Some(request) = &command.range {
-        format!("range:{{{}}}", range(request))
-    } else if let Some(request) = &command.lease_grant {
-        format!("lease_grant:<ttl:{}-second id:{:016x}>", request.ttl, request.id)
-    } else if let Some(request) = &command.lease_revoke {
-        format!("lease_revoke:<id:{:016x}>", request.id)
-    } else if let Some(request) = &command.lease_checkpoint {
-        format!("lease_checkpoint:{{checkpoints:{}}}", request.checkpoints.len())
-    } else if let Some(request) = &command.compaction {
-        format!("compaction:{{revision:{}}}", request.revision)
-    } else if let Some(request) = &command.cluster_member_attr_set {
-        format!("cluster_member_attr_set:{{member_ID:{}}}", request.member_id)
-    } else if let Some(request) = &command.cluster_version_set {
-        format!("cluster_version_set:{{ver:{:?}}}", request.ver)
-    } else if let Some(request) = &command.downgrade_info_set {
-        format!("downgrade_info_set:{{enabled:{} ver:{:?}}}", request.enabled, request.ver)
-    } else if let Some(request) = &command.downgrade_version_test {
-        format!("downgrade_version_test:{{ver:{:?}}}", request.ver)
-    } else if let Some(transition) = transition(command) {
-        match transition {
-            ClusterTransition::Finish => String::from("migrate_finish:{}"),
-            ClusterTransition::Reopen(version) => format!("migrate_reopen:{{ver:\"{version}\"}}"),
+    let what = match Operation::of(command) {
+        Operation::Alarm(request) | Operation::RememberOrigin(_, request) => {
+            format!("alarm:{{memberID:{}}}", request.member_id)
         }
-    } else if let Some(request) = &command.alarm {
-        format!("alarm:{{memberID:{}}}", request.member_id)
-    } else {
-        users(command)
+        Operation::ChangeLimits(change) => format!("change_limits:{{size:{}}}", change.len()),
+        Operation::ChangeUsers | Operation::ReadUsers | Operation::Unknown => users(command),
+        Operation::Checkpoint(request) => {
+            format!("lease_checkpoint:{{checkpoints:{}}}", request.checkpoints.len())
+        }
+        Operation::Compact(request) => format!("compaction:{{revision:{}}}", request.revision),
+        Operation::DeleteRange(request) => format!("delete_range:{{{}}}", delete_range(request)),
+        Operation::Grant(request) => {
+            format!("lease_grant:<ttl:{}-second id:{:016x}>", request.ttl, request.id)
+        }
+        Operation::Put(request) => format!("put:<{}>", put(request)),
+        Operation::Range(request) => format!("range:{{{}}}", range(request)),
+        Operation::Revoke(request) => format!("lease_revoke:<id:{:016x}>", request.id),
+        Operation::SetAttributes(request) => {
+            format!("cluster_member_attr_set:{{member_ID:{}}}", request.member_id)
+        }
+        Operation::SetDowngrade(request) => {
+            format!("downgrade_info_set:{{enabled:{} ver:{:?}}}", request.enabled, request.ver)
+        }
+        Operation::SetVersion(request) => format!("cluster_version_set:{{ver:{:?}}}", request.ver),
+        Operation::TestDowngrade(request) => {
+            format!("downgrade_version_test:{{ver:{:?}}}", request.ver)
+        }
+        Operation::Transition(ClusterTransition::Finish, _) => String::from("migrate_finish:{}"),
+        Operation::Transition(ClusterTransition::Reopen(version), _) => {
+            format!("migrate_reopen:{{ver:\"{version}\"}}")
+        }
+        Operation::Txn(request) => format!("txn:<{}>", txn(request)),
+        Operation::V2(write) => format!("v2:{{size:{}}}", write.bytes()),
     };
     cut(format!("header:<ID:{id}> {what}"))
 }

@@ -14,48 +14,24 @@
 //!   3   downgrades
 //!   4   keys of any length
 //!   5   the file `member/snap/db` in every data directory; etcd's rules for permissions with an
-//!       empty key, and for keys that name a missing lease (`imported.rs`)
+//!       empty key, and for keys that name a missing lease (`apply/imported.rs`)
 //!   6   the v2 API
 //!   7   the commands that close a cluster for etcd, and open it again
-//!   8   quotas of prefixes, and limits of users (`limits.rs`)
+//!   8   quotas of prefixes, and limits of users (`records/limits.rs`)
 //!   9   etcd's rules for reversed ranges and for hashes; one limit of learners for all members;
 //!       the version of etcd from which the cluster came
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
 //! cannot parse such a version. It cannot parse an entry that needs a level either, because that
-//! begins with [`MARK`]. So it stops, instead of getting a state that differs from the other
-//! members'. For etcd's own programs both are valid.
+//! begins with a mark (`codec/entry.rs`). So it stops, instead of getting a state that differs from
+//! the other members'. For etcd's own programs both are valid.
 
 use alloc::string::ToString;
 use core::fmt;
 use core::str::FromStr;
 
-use bytes::Bytes;
-use prost::{DecodeError, Message};
-use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{PutRequest, TxnRequest};
-
 use crate::Command;
-use crate::envelope::{Envelope, limit_change};
-use crate::kinds::is_about_users;
-
-/// One more than the number of nested protobuf groups that `prost` decodes.
-const TOO_DEEP: usize = 101;
-
-/// The first bytes of entries that need a level: groups of an unknown field, nested so deeply that
-/// the first release fails to decode them. Go's protobuf library skips them.
-const MARK: [u8; 2 * TOO_DEEP] = {
-    const FIELD: u8 = 15 << 3;
-    let (begin, end) = (FIELD | 3, FIELD | 4);
-    let mut mark = [end; 2 * TOO_DEEP];
-    let mut depth = 0;
-    while depth < TOO_DEEP {
-        mark[depth] = begin;
-        depth += 1;
-    }
-    mark
-};
 
 /// The version of a cluster as long as the members' versions are not known, as in etcd.
 pub(crate) const OLDEST: Version = Version { major: 3, minor: 0, patch: 0 };
@@ -163,83 +139,6 @@ impl fmt::Display for CommonVersion {
 /// The field `ID` of a command that has no effect if the cluster is opened for etcd before it is
 /// applied. It sets a level, or stores checkpoints and relies on every leader to remove them.
 pub(crate) const CLOSED_ONLY_ID: u64 = b'C' as u64;
-
-/// The lowest level at which the command can be used.
-#[must_use]
-pub fn needed_by(command: &Command) -> Level {
-    if Envelope::of(command).is_some() {
-        return Level::V2;
-    }
-    let is_long = command.put.as_ref().is_some_and(has_long_key)
-        || command.txn.as_ref().is_some_and(puts_long_key);
-    if is_long { Level(4) } else { known_from(command) }
-}
-
-fn has_long_key(put: &PutRequest) -> bool {
-    put.key.len() > mvcc::PLAIN_KEY_BYTES_MAX
-}
-
-fn puts_long_key(txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
-        Some(Request::RequestPut(put)) => has_long_key(put),
-        Some(Request::RequestTxn(txn)) => puts_long_key(txn),
-        _ => false,
-    })
-}
-
-/// The level below which members skip the command. Long keys are never skipped: no member proposes
-/// one too early, and the log of a converted etcd can contain them at any level. The same holds
-/// for the requests of the v2 API in such a log.
-pub(crate) fn known_from(command: &Command) -> Level {
-    if command.downgrade_version_test.is_some() {
-        Level(1)
-    } else if is_about_users(command) {
-        Level(2)
-    } else if command.downgrade_info_set.is_some() {
-        Level(3)
-    } else if Envelope::of(command).is_some_and(|envelope| !envelope.is_imported()) {
-        Level::V2
-    } else if limit_change(command).is_some() {
-        Level::LIMITS
-    } else {
-        Level::FIRST
-    }
-}
-
-/// The level to which the command raises the cluster; [the first](Level::FIRST) if it does not
-/// raise it.
-pub(crate) fn raised_by(command: &Command) -> Level {
-    let common = command.cluster_version_set.as_ref().and_then(|set| CommonVersion::read(&set.ver));
-    common.map_or(Level::FIRST, |common| common.level)
-}
-
-/// Encodes a command for a log entry.
-#[must_use]
-pub fn encode(command: &Command) -> Bytes {
-    if needed_by(command).max(raised_by(command)) == Level::FIRST {
-        return command.encode_to_vec().into();
-    }
-    let mut bytes = MARK.to_vec();
-    command.encode(&mut bytes).expect("a vector grows");
-    bytes.into()
-}
-
-/// Decodes the command in a log entry.
-///
-/// # Errors
-///
-/// The entry does not contain a command.
-pub fn decode(mut entry: Bytes) -> Result<Command, DecodeError> {
-    if is_marked(&entry) {
-        entry = entry.slice(MARK.len()..);
-    }
-    Command::decode(entry)
-}
-
-/// Whether an entry says that it needs a level. No entry of etcd does.
-pub(crate) fn is_marked(entry: &[u8]) -> bool {
-    entry.starts_with(&MARK)
-}
 
 /// A version as etcd writes it: three numbers and two dots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

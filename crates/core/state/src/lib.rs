@@ -19,7 +19,7 @@
 //! - The applied position is written in the batch that contains the effects of the entries, and for
 //!   every entry: also for an empty one, a refused one and a membership change. So a crash neither
 //!   skips an entry nor applies it twice. The effects of a large entry take several batches, each
-//!   of which stores what remains to be done (`pieces.rs`).
+//!   of which stores what remains to be done (`apply/pieces.rs`).
 //! - Applying an entry takes bounded memory. Records for an answer are read only if a caller waits
 //!   for it, and only up to [`ANSWER_BYTES_MAX`].
 //! - The effect of an entry depends only on the entries before it: not on clocks, sizes or the
@@ -33,7 +33,8 @@
 //!
 //! # Where to start
 //!
-//! [`Machine`], then [`read`].
+//! [`Machine`], then [`read`]. `codec` says what a command means, and `apply` executes it.
+//! `records` has what is stored besides keys, and `queries` reads keys.
 
 #![no_std]
 
@@ -47,65 +48,51 @@ pub mod permit;
 pub mod read;
 pub mod v2;
 
-mod alarm;
-mod answer;
-mod attached;
-mod command;
-mod compare;
+mod apply;
+mod codec;
+mod compat;
+mod config;
 mod doubt;
-mod downgrade;
-mod entries;
-mod envelope;
-mod etcd_v2;
 mod export;
 mod halt;
-mod imported;
-mod keys;
-mod kinds;
-mod leases;
 mod level;
-mod limits;
 mod machine;
-mod management;
-mod members;
-mod out_of_service;
-mod outcome;
-mod pieces;
 mod published;
-mod quota;
-mod range;
-mod rest;
+mod queries;
+mod records;
+mod refusal;
 mod retention;
-mod stream;
 mod tables;
-mod tally;
-mod txn;
-mod undecoded;
+mod verdict;
 
 #[cfg(test)]
 mod tests;
 
-pub use alarm::Alarms;
-pub use answer::ANSWER_BYTES_MAX;
+pub use apply::entries::foresee;
+pub use apply::tally::{CommandKind, Tally};
+pub use apply::txn::{is_read_only, is_serializable};
 pub use backend::Fault;
-pub use downgrade::downgrade_to;
-pub use envelope::change_limits;
+pub use codec::entry::{decode, encode, needed_by};
+pub use codec::operation::change_limits;
+pub use compat::Outcome;
+pub use config::Config;
 pub use export::{Export, TABLES};
 pub use halt::Halt;
-pub use leases::TimeToLive;
-pub use level::{CommonVersion, Level, Version, decode, encode, needed_by};
-pub use limits::Limits;
-pub use machine::{Applied, Compacted, Config, Machine};
-pub use management::{AuthCommandReport, TokenChange};
-pub use members::{Member, MemberChange, Members, bootstrap, foresee};
-pub use outcome::{Completion, Outcome, Refusal};
+pub use level::{CommonVersion, Level, Version};
+pub use machine::{Applied, Compacted, Machine, TimeToLive};
 pub use published::Published;
-pub use quota::{Quota, cost};
-pub use rest::{JoinParallel, RangePiece, RangeRest};
+pub use queries::answer::ANSWER_BYTES_MAX;
+pub use queries::rest::{JoinParallel, RangePiece, RangeRest};
+pub use queries::stream::{RangeStream, StreamRefusal};
+pub use records::alarm::Alarms;
+pub use records::downgrade::downgrade_to;
+pub use records::limits::Limits;
+pub use records::members::{Member, MemberChange, Members, bootstrap};
+pub use records::quota::{Quota, cost};
+pub use records::users::{AuthCommandReport, TokenChange};
+pub use refusal::Refusal;
 pub use retention::Retention;
-pub use stream::{RangeStream, StreamRefusal};
-pub use tally::{CommandKind, Tally};
-pub use txn::{is_read_only, is_serializable};
+pub use verdict::{Completion, Verdict};
 
 /// A command, as a log entry holds it.
 pub use proto::etcdserverpb::InternalRaftRequest as Command;

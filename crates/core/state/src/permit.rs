@@ -16,10 +16,10 @@ use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestO
 use units::{Index, LeaseId, planted};
 
 use crate::Command;
-use crate::kinds::is_for_root;
+use crate::codec::kinds::is_for_root;
 use crate::level::{Level, Version};
-use crate::outcome::Refusal;
 use crate::published::Published;
+use crate::refusal::Refusal;
 use crate::tables::each_lease_key;
 
 /// The result of a check. The outer error is a fault of the engine.

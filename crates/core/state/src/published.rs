@@ -14,13 +14,13 @@ use proto::inspectpb::UsageRequest;
 use units::{ConfState, NodeId, Position, planted};
 use v2store::Summary;
 
-use crate::alarm::Alarms;
-use crate::attached::Attached;
 use crate::level::{CommonVersion, Level, OLDEST, Version};
-use crate::limits::Limits;
-use crate::members::{Member, Members};
-use crate::out_of_service::OutOfService;
-use crate::quota;
+use crate::records::alarm::Alarms;
+use crate::records::attached::Attached;
+use crate::records::limits::Limits;
+use crate::records::members::{Member, Members};
+use crate::records::out_of_service::OutOfService;
+use crate::records::quota;
 
 /// The state after a group of entries. Any number of readers can use it on any thread. It does not
 /// change for as long as they hold it.
@@ -64,6 +64,15 @@ impl Published {
     pub fn is_new(&self) -> bool {
         self.cluster_version <= Some(OLDEST)
             || [Level::LOADED, Level::V2, Level::MIGRATION].contains(&self.level)
+    }
+
+    /// Whether this closed cluster is so new that etcd can still be one of its founders: no leader
+    /// has learned the versions of all members, so no entry has needed a level.
+    #[must_use]
+    pub fn is_undecided(&self) -> bool {
+        self.open_version.is_none()
+            && self.level == Level::FIRST
+            && self.cluster_version <= Some(OLDEST)
     }
 
     /// Whether the keyspace is hashed as by releases up to 0.1.2, because they may be members.

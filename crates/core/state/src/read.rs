@@ -13,11 +13,11 @@ use proto::inspectpb::{UsageRequest, UsageResponse};
 use proto::spliced::{RangeResponse, TxnResponse};
 use units::{LeaseId, Revision};
 
-use crate::answer::ANSWER_BYTES_MAX;
-use crate::outcome::{Refusal, header};
 use crate::published::Published;
-pub use crate::range::Allowance;
-use crate::range::Query;
+use crate::queries::answer::ANSWER_BYTES_MAX;
+pub use crate::queries::range::Allowance;
+use crate::queries::range::Query;
+use crate::refusal::{Refusal, header};
 use crate::tables::{
     self, APPLIED, CLUSTER, FLOOR, LATER_TABLES, META, OPEN, STATE_TABLES, V2_INDEX,
 };
@@ -31,7 +31,7 @@ pub fn range(
     published: &Published,
     request: &RangeRequest,
 ) -> Result<Result<RangeResponse, Refusal>, Fault> {
-    crate::range::range(&published.snapshot.reader(), request)
+    crate::queries::range::range(&published.snapshot.reader(), request)
 }
 
 /// Measures an interval of keys.
@@ -82,13 +82,13 @@ pub fn txn_within(
     if !covers(allowance, &reader, request)? {
         return Ok(Ok(None));
     }
-    crate::txn::read(&reader, request, allowance.bytes)
+    crate::apply::txn::read(&reader, request, allowance.bytes)
 }
 
 /// An upper bound for the bytes with which the operations on many keys answer. This reads nothing.
 #[must_use]
 pub fn answer_bytes_max(published: &Published, request: &TxnRequest) -> u64 {
-    published.snapshot.size().saturating_mul(crate::txn::answer_factor(request))
+    published.snapshot.size().saturating_mul(crate::apply::txn::answer_factor(request))
 }
 
 /// About how many bytes of records the answer to a transaction that writes would have in this
@@ -105,7 +105,7 @@ pub fn answer_bytes(
 ) -> Result<Option<usize>, Fault> {
     let reader = published.snapshot.reader();
     let is_covered = covers(allowance, &reader, request)?;
-    is_covered.then(|| crate::txn::answer_bytes(&reader, request)).transpose()
+    is_covered.then(|| crate::apply::txn::answer_bytes(&reader, request)).transpose()
 }
 
 fn covers(allowance: Allowance, reader: &Reader<'_>, txn: &TxnRequest) -> Result<bool, Fault> {
@@ -144,7 +144,7 @@ pub fn may_answer_much(published: &Published, request: &TxnRequest) -> bool {
 ///
 /// A fault of the engine.
 pub fn is_answer_too_large(published: &Published, request: &TxnRequest) -> Result<bool, Fault> {
-    Ok(crate::txn::answer_bytes(&published.snapshot.reader(), request)? > ANSWER_BYTES_MAX)
+    Ok(crate::apply::txn::answer_bytes(&published.snapshot.reader(), request)? > ANSWER_BYTES_MAX)
 }
 
 /// Hashes the keyspace up to a revision, for comparing members. Reads the whole keyspace.

@@ -3,11 +3,11 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
+use mvcc::Snapshot;
 use proto::etcdserverpb::CompactionRequest;
 use units::{Revision, Time, planted};
 
 use crate::Command;
-use crate::machine::Machine;
 
 /// How much history automatic compaction keeps. The modes are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,8 +95,19 @@ impl Compactor {
         self.due
     }
 
-    /// The revision to which the leader must compact now, if it must. Call this when the deadline
-    /// has passed, and then [`record`](Self::record).
+    /// The automatic compaction that this member must propose now. Only a leader has one.
+    pub(crate) fn due(&mut self, now: Time, keys: &Snapshot, leads: bool) -> Option<Command> {
+        if now < self.due {
+            return None;
+        }
+        let newest = keys.revision();
+        let to = if leads { self.decide(now, newest, keys.compacted()) } else { None };
+        self.record(now, newest);
+        let compaction = Some(CompactionRequest { revision: to?.0, physical: false });
+        Some(Command { compaction, ..Command::default() })
+    }
+
+    /// The revision to which the leader must compact now, if it must.
     fn decide(&mut self, now: Time, newest: Revision, compacted: Revision) -> Option<Revision> {
         let mut since = self.since?;
         if let Some((at, to)) = self.proposed {
@@ -134,18 +145,5 @@ impl Compactor {
         }
         self.since.get_or_insert(now);
         self.due = now + interval;
-    }
-}
-
-impl Machine {
-    /// The automatic compaction that this member must propose now, if it leads.
-    pub(crate) fn due_compaction(&mut self, now: Time) -> Option<Command> {
-        let (snapshot, leads) = (&self.published().snapshot, self.is_primary());
-        let (newest, compacted) = (snapshot.revision(), snapshot.compacted());
-        let compactor = self.compactor.as_mut().filter(|compactor| compactor.due <= now)?;
-        let to = if leads { compactor.decide(now, newest, compacted) } else { None };
-        compactor.record(now, newest);
-        let compaction = Some(CompactionRequest { revision: to?.0, physical: false });
-        Some(Command { compaction, ..Command::default() })
     }
 }

@@ -109,6 +109,19 @@ bugs! {
     ReadUnconfirmed => "A journal's leader answers reads without a write that confirms its term.",
     UnknownTakenAsDone => "An append with an unknown outcome counts as committed.",
     VisibleEntryApplied => "An entry is applied because the journal shows it, before its commit.",
+
+    AdditionUnchecked => "A voter is added although too few voters are connected.",
+    CheckpointUnverified => "A checkpoint is committed although the members have not confirmed it.",
+    EmptiedMemberJoins => "A member that has lost its directory joins like a new one.",
+    FormerMemberKeepsUrl => "A journal's member waits until its former ID has expired.",
+    FoundingNotCompleted => "A founder continues although its first entries are not complete.",
+    HeardMemberExpires => "A journal's leader removes members that answer it.",
+    LogCreatedFirst => "A new member creates its log before its engine.",
+    OutdatedNoteIgnored => "A member starts although its log is noted as outdated.",
+    StalledLeaderRenews => "A leader renews leases after a stall without asking a quorum.",
+    StrangerTrusted => "A founder follows a leader before it has read that leader's members.",
+    TrimPassesReader => "The journal is trimmed although a member still reads those entries.",
+    VoteLostByFounding => "A member founds its cluster although it has voted in it.",
 }
 
 /// The number of the planted bug plus 1, or 0 if no bug is planted.

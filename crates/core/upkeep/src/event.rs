@@ -82,6 +82,10 @@ pub enum Event {
         /// What the operator requests.
         action: UpgradeAction,
     },
+    /// The leader is about to rely on its state alone, and waits for a check of all keyspaces.
+    /// [`Effect::Answer`](crate::Effect::Answer) follows exactly once: with `Done` if a majority
+    /// has the same data and no member differs. No learner may be promoted automatically meanwhile.
+    Verify(QuestionId),
 }
 
 /// What an operator requests about an upgrade.

@@ -46,6 +46,8 @@ pub struct Upkeep {
     repair_requests: RepairRequests,
     repair: OnlineRepair,
     kept_states: KeptStates,
+    /// The request that waits for a check of the keyspaces.
+    verification: Option<QuestionId>,
     /// The questions that cannot be answered yet. The owner limits their number.
     open_questions: Vec<OpenQuestion>,
     /// The answers to this member's questions to itself.
@@ -100,6 +102,7 @@ impl Upkeep {
             repair_requests: RepairRequests::default(),
             repair: OnlineRepair::AT_START,
             kept_states: KeptStates::default(),
+            verification: None,
             open_questions: Vec::new(),
             own_answers: VecDeque::new(),
             awaited: None,
@@ -130,6 +133,13 @@ impl Upkeep {
             Event::Introduced(introduction) => self.facts.introduction = introduction,
             Event::Upgrade { id, action } => {
                 self.upgrades.request(&mut self.io, &self.facts, id, action);
+            }
+            Event::Verify(id) if self.verification.is_some() => {
+                self.io.effects.push_back(Effect::Answer { id, answer: None });
+            }
+            Event::Verify(id) => {
+                self.verification = Some(id);
+                self.keyspace_checks.request();
             }
             Event::Connection { peer, since: Some(since) } => {
                 self.facts.connected.insert(peer, since);
@@ -197,6 +207,7 @@ impl Upkeep {
         // The answers come first, because a question can begin work that the machines continue.
         (self.io.deadline, self.io.awaited) = (None, None);
         self.answer_questions();
+        self.answer_verification();
         self.facts.is_in_repair = self.repair.outcome().is_none();
         let (io, facts) = (&mut self.io, &self.facts);
         (self.repair.advance(io, facts))
@@ -214,6 +225,15 @@ impl Upkeep {
             .or_else(|| self.publication.advance(io, facts))
             .or_else(|| self.agreement.advance(io, facts))
             .or_else(|| self.downgrade.advance(io, facts))
+    }
+
+    fn answer_verification(&mut self) {
+        let Some(id) = self.verification else { return };
+        let Some(confirmed) = self.keyspace_checks.confirmed() else { return };
+        let is_confirmed = confirmed.is_ok_and(|members| members.contains(&self.io.node));
+        let answer = is_confirmed.then_some(Answer::Done(()));
+        self.io.effects.push_back(Effect::Answer { id, answer });
+        self.verification = None;
     }
 
     fn open(&mut self, asker: Asker, question: Question) {

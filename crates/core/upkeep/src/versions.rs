@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use units::{NodeId, Term, Time, planted};
 
 use crate::config::Config;
-use crate::effect::TaskId;
+use crate::effect::{Task, TaskId};
 use crate::facts::{Facts, Pause};
 use crate::io::Io;
 use crate::question::Question;
@@ -46,6 +46,9 @@ pub fn short_version(version: Version) -> String {
 /// Proposes this member's name and client URLs until they are applied.
 pub(crate) enum Publication {
     Waiting(Time),
+    /// A founder that is listed with client URLs must have stored an entry of a leader. Otherwise
+    /// it would take itself for an emptied member after a crash.
+    Linearizing(TaskId),
     Proposing(TaskId),
     Done,
 }
@@ -60,14 +63,16 @@ impl Publication {
             _ if is_published(&facts.state, *node, name, client_urls) => Self::Done,
             Self::Waiting(until) => {
                 io.wait_until(until)?;
-                let mut command = Command::default();
-                let set = command.cluster_member_attr_set.get_or_insert_default();
-                set.member_id = node.0;
-                let attributes = set.member_attributes.get_or_insert_default();
-                attributes.name.clone_from(name);
-                attributes.client_urls.clone_from(client_urls);
-                Self::Proposing(io.propose(command, None))
+                if facts.state.applied.term <= Term(1) {
+                    Self::Linearizing(io.run(Task::Linearize))
+                } else {
+                    Self::propose(io, &facts.config)
+                }
             }
+            Self::Linearizing(task) => match io.result(task)? {
+                Ok(_) => Self::propose(io, &facts.config),
+                Err(_) => Self::Waiting(io.now + RETRY_AFTER),
+            },
             Self::Proposing(task) => {
                 // The proposal has failed, or the cluster has not added this member yet.
                 drop(io.result(task)?);
@@ -75,6 +80,16 @@ impl Publication {
             }
         };
         Some(())
+    }
+
+    fn propose(io: &mut Io, config: &Config) -> Self {
+        let mut command = Command::default();
+        let set = command.cluster_member_attr_set.get_or_insert_default();
+        set.member_id = config.node.0;
+        let attributes = set.member_attributes.get_or_insert_default();
+        attributes.name.clone_from(&config.name);
+        attributes.client_urls.clone_from(&config.client_urls);
+        Self::Proposing(io.propose(command, None))
     }
 }
 

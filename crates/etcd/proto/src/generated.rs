@@ -30,6 +30,20 @@ pub(crate) mod etcdd {
         }
     }
 
+    pub(crate) mod limits {
+        /// etcdd's own service for quotas and limits, package `etcdd.limits.v1`.
+        pub mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/etcdd.limits.v1.rs"));
+        }
+    }
+
+    pub(crate) mod migrate {
+        /// etcdd's own service for the move from and to etcd, package `etcdd.migrate.v1`.
+        pub mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/etcdd.migrate.v1.rs"));
+        }
+    }
+
     pub(crate) mod repair {
         /// etcdd's own service for the repair of members, package `etcdd.repair.v1`.
         pub mod v1 {

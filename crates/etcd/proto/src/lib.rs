@@ -30,6 +30,7 @@
 
 extern crate alloc;
 
+mod compat;
 pub mod describe;
 mod gateway;
 mod generated;
@@ -45,8 +46,11 @@ pub mod spliced;
 mod traffic;
 mod version;
 
+pub use compat::MigrationAction;
 pub use gateway::DESCRIPTORS;
 pub use generated::etcdd::inspect::v1 as inspectpb;
+pub use generated::etcdd::limits::v1 as limitspb;
+pub use generated::etcdd::migrate::v1 as migratepb;
 pub use generated::etcdd::repair::v1 as repairpb;
 pub use generated::etcdd::upgrade::v1 as upgradepb;
 pub use generated::{
@@ -54,7 +58,7 @@ pub use generated::{
     v3lockpb, walpb,
 };
 pub use method::{Method, OwnMethod};
-pub use migration::{MigrationAction, OUT_OF_SERVICE, V2_DEPTH_MAX};
+pub use migration::{OUT_OF_SERVICE, V2_DEPTH_MAX};
 pub use nesting::NESTING_MAX;
 pub use prefix::prefix_end;
 pub use reason::Reason;

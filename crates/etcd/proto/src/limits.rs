@@ -1,9 +1,5 @@
-//! Limits for tenants: quotas of prefixes, and limits of users.
-//!
-//! The calls are actions of `Maintenance.Downgrade`, like those of
-//! [`MigrationAction`](crate::MigrationAction). Their argument and their answer are protobuf
-//! messages in the field `version`, in hexadecimal. etcd and older releases of etcdd reject them
-//! without an effect, with the text [`UNSUPPORTED`].
+//! Limits for tenants: quotas of prefixes, and limits of users. [`limitspb`](crate::limitspb) has
+//! their service.
 //!
 //! A snapshot file has the limits in the [`BUCKET`], which etcd ignores. The usage of quotas is not
 //! in the file, because it is counted when the file is loaded. So the bucket stays valid if a
@@ -13,18 +9,18 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use prost::{Message, Oneof};
+use prost::Message;
 
-use crate::etcdserverpb::DowngradeRequest;
+pub use crate::compat::{LimitAction, UNSUPPORTED};
+use crate::limitspb::ChangeRequest;
+pub use crate::limitspb::change_request::LimitChange;
+pub use crate::limitspb::{LimitList, PrefixQuota, UserLimit};
 
 /// The bucket of a snapshot file that has the limits. A file without limits lacks it.
 pub const BUCKET: &str = "etcdd_limits";
 
 /// The key of the only record in the [`BUCKET`]. Its value is [`LimitList::to_record`].
 pub const RECORD_KEY: &[u8] = b"limits";
-
-/// The text of the status with which a server that does not know limits rejects their calls.
-pub const UNSUPPORTED: &str = "etcdserver: unknown method";
 
 /// The most quotas of a cluster, and the most limits of users. With [`NAME_BYTES_MAX`], their list
 /// fits into the 4 MiB that gRPC clients accept by default.
@@ -34,81 +30,12 @@ pub const LIMITS_MAX: usize = 1 << 10;
 /// key in the engine, and labels of metrics.
 pub const NAME_BYTES_MAX: usize = 512;
 
-/// An action of `Maintenance.Downgrade` about limits. The caller must have the role `root`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum LimitAction {
-    /// Asks for the [`LimitList`], by a linearizable read.
-    List = 0x6e00,
-    /// Makes a [`LimitChange`]. The answer is the [`LimitList`] after it.
-    Change = 0x6e01,
-}
-
-impl LimitAction {
-    /// The action with this number in `DowngradeRequest::action`.
-    #[must_use]
-    pub fn of(number: i32) -> Option<Self> {
-        [Self::List, Self::Change].into_iter().find(|action| action.number() == number)
-    }
-
-    /// The number for `DowngradeRequest::action`.
-    #[must_use]
-    pub fn number(self) -> i32 {
-        self as i32
-    }
-
-    /// Whether the action changes nothing.
-    #[must_use]
-    pub fn only_reads(self) -> bool {
-        self == Self::List
-    }
-}
-
-/// The quota of all keys that begin with a prefix, and their usage.
-#[derive(Clone, PartialEq, Eq, Message)]
-#[non_exhaustive]
-pub struct PrefixQuota {
-    /// The prefix. The empty one covers all keys.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub prefix: Bytes,
-    /// The limit of `bytes`; `None` for no limit.
-    #[prost(uint64, optional, tag = "2")]
-    pub bytes_max: Option<u64>,
-    /// The limit of `keys`; `None` for no limit.
-    #[prost(uint64, optional, tag = "3")]
-    pub keys_max: Option<u64>,
-    /// The total length of the live keys and their values.
-    #[prost(uint64, tag = "4")]
-    pub bytes: u64,
-    /// The number of live keys.
-    #[prost(uint64, tag = "5")]
-    pub keys: u64,
-    /// Only in the log: the revision at which the proposer has counted `bytes` and `keys`, or 0.
-    #[prost(int64, tag = "6")]
-    pub counted_at: i64,
-}
-
 impl PrefixQuota {
     /// A quota without usage.
     #[must_use]
     pub fn new(prefix: impl Into<Bytes>, bytes_max: Option<u64>, keys_max: Option<u64>) -> Self {
         Self { prefix: prefix.into(), bytes_max, keys_max, bytes: 0, keys: 0, counted_at: 0 }
     }
-}
-
-/// The limits of a user. Each member counts the requests and the watchers that it serves.
-#[derive(Clone, PartialEq, Eq, Message)]
-#[non_exhaustive]
-pub struct UserLimit {
-    /// The name of the user.
-    #[prost(string, tag = "1")]
-    pub user: String,
-    /// The limit of calls in a second; `None` for no limit.
-    #[prost(uint64, optional, tag = "2")]
-    pub requests_per_second: Option<u64>,
-    /// The limit of watchers; `None` for no limit.
-    #[prost(uint64, optional, tag = "3")]
-    pub watchers_max: Option<u64>,
 }
 
 impl UserLimit {
@@ -123,37 +50,7 @@ impl UserLimit {
     }
 }
 
-/// All limits of a cluster.
-#[derive(Clone, PartialEq, Eq, Message)]
-#[non_exhaustive]
-pub struct LimitList {
-    /// The quotas, sorted by prefix.
-    #[prost(message, repeated, tag = "1")]
-    pub quotas: Vec<PrefixQuota>,
-    /// The limits of users, sorted by name.
-    #[prost(message, repeated, tag = "2")]
-    pub users: Vec<UserLimit>,
-}
-
 impl LimitList {
-    /// The request that asks for the list.
-    #[must_use]
-    pub fn request() -> DowngradeRequest {
-        DowngradeRequest { action: LimitAction::List.number(), version: String::new() }
-    }
-
-    /// Parses `DowngradeResponse::version`.
-    #[must_use]
-    pub fn from_answer(text: &str) -> Option<Self> {
-        Self::from_record(&from_hex(text)?)
-    }
-
-    /// The text for `DowngradeResponse::version`.
-    #[must_use]
-    pub fn to_answer(&self) -> String {
-        to_hex(&self.encode_to_vec())
-    }
-
     /// Parses the record of a snapshot file.
     #[must_use]
     pub fn from_record(value: &[u8]) -> Option<Self> {
@@ -176,47 +73,17 @@ impl LimitList {
     }
 }
 
-/// A change of the limits.
-#[derive(Clone, PartialEq, Eq, Oneof)]
-#[non_exhaustive]
-pub enum LimitChange {
-    /// Adds a quota, or replaces both limits of an existing one. Its usage is ignored.
-    #[prost(message, tag = "1")]
-    SetQuota(PrefixQuota),
-    /// Removes the quota of this prefix.
-    #[prost(bytes = "bytes", tag = "2")]
-    DeleteQuota(Bytes),
-    /// Adds or replaces the limits of a user.
-    #[prost(message, tag = "3")]
-    SetUserLimit(UserLimit),
-    /// Removes the limits of this user.
-    #[prost(string, tag = "4")]
-    DeleteUserLimit(String),
-}
-
 impl LimitChange {
-    /// The request that makes this change.
-    #[must_use]
-    pub fn request(&self) -> DowngradeRequest {
-        DowngradeRequest { action: LimitAction::Change.number(), version: to_hex(&self.to_bytes()) }
-    }
-
-    /// Parses `DowngradeRequest::version`.
-    #[must_use]
-    pub fn from_argument(text: &str) -> Option<Self> {
-        Self::from_bytes(&from_hex(text)?)
-    }
-
     /// The encoding of the change. It is never empty.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        ChangeMessage { change: Some(self.clone()) }.encode_to_vec()
+        ChangeRequest::from(self.clone()).encode_to_vec()
     }
 
     /// Parses the result of [`to_bytes`](Self::to_bytes).
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        ChangeMessage::decode(bytes).ok()?.change
+        ChangeRequest::decode(bytes).ok()?.limit_change
     }
 
     /// Whether the prefix or the name has at most [`NAME_BYTES_MAX`] bytes, and the name is not
@@ -234,21 +101,10 @@ impl LimitChange {
     }
 }
 
-#[derive(Message)]
-struct ChangeMessage {
-    #[prost(oneof = "LimitChange", tags = "1, 2, 3, 4")]
-    change: Option<LimitChange>,
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    pairs.iter().map(|[high, low]| u8::try_from(digit(*high)? * 16 + digit(*low)?).ok()).collect()
+impl From<LimitChange> for ChangeRequest {
+    fn from(change: LimitChange) -> Self {
+        Self { limit_change: Some(change) }
+    }
 }
 
 #[cfg(test)]

@@ -44,6 +44,7 @@ pub mod authority;
 mod connector;
 mod error;
 mod expiry;
+pub mod http1;
 mod names;
 mod protocol;
 mod proxy;

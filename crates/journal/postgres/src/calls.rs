@@ -97,6 +97,15 @@ impl Postgres {
         result
     }
 
+    /// Whether the database has the journal's tables. Only a write creates them.
+    fn has_tables(&mut self) -> Result<bool, Fault> {
+        if self.session.is_none() {
+            let runtime = self.runtime.take().map_or_else(new_runtime, Ok)?;
+            self.session = self.runtime.insert(runtime).block_on(self.servers.connect_if_used())?;
+        }
+        Ok(self.session.is_some())
+    }
+
     /// Runs a statement that returns at most one row.
     fn query(&mut self, text: &str, arguments: &Arguments<'_>) -> Result<Option<Row>, Fault> {
         let servers = Arc::clone(&self.servers);
@@ -184,6 +193,9 @@ impl Journal for Postgres {
     }
 
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault> {
+        if !self.has_tables()? {
+            return Ok(None);
+        }
         let bytes_max = bytes_max.min(PAGE_BYTES_MAX);
         let bounds = [first.0, since.0, bytes_max as u64];
         let bounds = bounds.map(|bound| bound.min(i64::MAX.cast_unsigned()));
@@ -202,6 +214,9 @@ impl Journal for Postgres {
     }
 
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault> {
+        if !self.has_tables()? {
+            return Ok(None);
+        }
         let arguments = Arguments::default().id(id.0).ordered(&[u64::from(number)])?;
         let row = self.query(PIECE, &arguments)?;
         // A deposed primary lacks the newer checkpoints.

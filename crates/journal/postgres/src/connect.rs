@@ -43,6 +43,18 @@ impl Servers {
         Ok((session, host))
     }
 
+    /// Like [`connect`](Self::connect), but returns `None` instead of creating the tables. They
+    /// would make a restore of the database fail.
+    pub(crate) async fn connect_if_used(&self) -> Result<Option<(Session, usize)>, Fault> {
+        let (mut session, version, host) = self.open_any(self.chosen().await?).await?;
+        if version == 0 {
+            session.close();
+            return Ok(None);
+        }
+        schema::migrate(&mut session, version).await?;
+        Ok(Some((session, host)))
+    }
+
     /// The URL that connections use, as far as that is known.
     pub(crate) fn url(&self) -> &Url {
         let former = self.former.as_ref().filter(|_| self.uses_former.get() == Some(&true));

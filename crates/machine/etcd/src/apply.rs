@@ -218,6 +218,11 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
                 self.renew_again(context)?;
                 context.notify_upkeep(upkeep::Event::Finished { id, result: Ok(Output::Done) });
             }
+            Request::OpenForFounder(version) => {
+                self.machine.open_for_founder(now, version)?;
+                self.publish_state(context, &Arc::clone(self.machine.published()))?;
+                self.report_state(context);
+            }
             Request::Replace(id) => {
                 let result = self.replace(context)?.map(|()| Output::Done);
                 context.notify_upkeep(upkeep::Event::Finished { id, result });

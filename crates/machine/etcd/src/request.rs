@@ -27,6 +27,8 @@ pub enum Request {
     },
     /// See [`upkeep::Task::LeaveService`].
     LeaveService(TaskId, String),
+    /// See [`state::Machine::open_for_founder`].
+    OpenForFounder(state::Version),
     /// See [`upkeep::Task::Replace`].
     Replace(TaskId),
     /// See [`upkeep::Task::ReportState`].

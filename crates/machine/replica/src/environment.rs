@@ -136,6 +136,9 @@ impl<M: BasicMachine> Environment for Shared<M> {
             Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
             Effect::Journal(_) => unreachable!("a replica accepts no consensus with a journal"),
             Effect::Leadership(leadership) => *self.leader.lock() = leadership.leader,
+            Effect::ForeignHistory { leader, seen, .. } => {
+                return Err(StopReason::ForeignHistory { leader, index: seen.index });
+            }
             Effect::Outdated { leader, index } => {
                 return Err(StopReason::Outdated { leader, index });
             }

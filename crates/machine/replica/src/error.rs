@@ -76,6 +76,14 @@ pub enum StopReason {
     /// The state machine has failed, or its data cannot be trusted.
     #[error("the state machine failed: {0}")]
     Machine(#[from] backend::Fault),
+    /// The other members have lost entries that this one has committed.
+    #[error("index {index} of the leader {leader} contradicts what this member has committed")]
+    ForeignHistory {
+        /// The leader.
+        leader: NodeId,
+        /// An index in its log.
+        index: Index,
+    },
     /// The log is an old copy, or was emptied.
     #[error("the log lacks index {index}, but this member has acknowledged it to {leader}")]
     Outdated {

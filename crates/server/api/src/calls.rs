@@ -2,16 +2,32 @@
 //! their handlers. It is the member's only implementation of the contract, so no front end and no
 //! embedded client reaches a handler without the checks of its row.
 
-use axum::http::HeaderMap;
 use futures_util::StreamExt;
+use lifecycle::{Need, Obstacle};
 use prost::Message;
 use proto::{
-    Method, etcdserverpb as pb, health, inspectpb, repairpb, spliced, v3electionpb, v3lockpb,
+    Method, etcdserverpb as pb, health, inspectpb, limitspb, migratepb, repairpb, spliced,
+    upgradepb, v3electionpb, v3lockpb,
 };
-use services::{Caller, Messages, SplicedRange, WatchPiece, async_trait, joined, recoded};
+use services::{
+    Caller, Messages, Services, SplicedRange, WatchPiece, async_trait, joined, recoded,
+};
 use tonic::Status;
 
-use crate::service::Service;
+use crate::cluster::Cluster;
+use crate::compat::{self, Actions};
+use crate::error;
+use crate::health::Health;
+use crate::inspect::Inspect;
+use crate::kv::Kv;
+use crate::lease::Lease;
+use crate::maintenance::Maintenance;
+use crate::repair::Repair;
+use crate::shared::Shared;
+use crate::snapshot::Snapshots;
+use crate::upgrade::Upgrade;
+use crate::users::Users;
+use crate::watch::Watch;
 
 /// What a caller needs if authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,10 +46,24 @@ pub enum Permission {
     Root,
 }
 
-/// The member as an implementation of the contract.
+/// The member as an implementation of the contract. The other fields have the handlers.
 pub(crate) struct Table {
-    pub(crate) service: Service,
     pub(crate) origin: Origin,
+    pub(crate) shared: Shared,
+    pub(crate) actions: Actions,
+    pub(crate) cluster: Cluster,
+    pub(crate) health: Health,
+    pub(crate) inspect: Inspect,
+    pub(crate) kv: Kv,
+    pub(crate) lease: Lease,
+    /// The locks and elections that the program has added.
+    pub(crate) locks: Services,
+    pub(crate) maintenance: Maintenance,
+    pub(crate) repair: Repair,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) upgrade: Upgrade,
+    pub(crate) users: Users,
+    pub(crate) watch: Watch,
 }
 
 /// Where the calls of a [`Table`] come from. Permissions are checked for both.
@@ -46,31 +76,48 @@ pub(crate) enum Origin {
     Locks,
 }
 
+/// What a call needs from the member. Every learner answers some methods.
+pub(crate) fn need(method: Method, caller: &Caller) -> Need {
+    Need { voter: !is_for_learners(method), leader: caller.requires_leader, ..Need::DATA }
+}
+
 impl Table {
     /// The checks that come before each handler.
     async fn admit(&self, method: Method, caller: &Caller) -> Result<(), Status> {
-        self.gate(method, caller)?;
-        // No user can log in at such a member, and its status says how to replace it.
-        if method == Method::MaintenanceStatus && self.service.handle.is_out_of_service() {
-            return Ok(());
+        let need = match self.origin {
+            Origin::Client => need(method, caller),
+            Origin::Locks => Need::DATA,
+        };
+        match self.shared.obstacle(need) {
+            // No user can log in at such a member, and its status says how to replace it.
+            Some(Obstacle::OutOfService) if method == Method::MaintenanceStatus => return Ok(()),
+            Some(obstacle) => return Err(error::of_obstacle(obstacle)),
+            None => {}
         }
         if self.is_counted(method) {
             // Boxed, so that the futures of all calls stay small.
-            Box::pin(self.service.count_call(caller)).await?;
+            Box::pin(self.shared.count_call(caller)).await?;
         }
-        self.service.admit(method, caller).await
+        self.permit(needed(method), caller).await
     }
 
-    fn gate(&self, method: Method, caller: &Caller) -> Result<(), Status> {
-        match self.origin {
-            Origin::Client => self.service.gate(method, caller, &HeaderMap::new()),
-            Origin::Locks => self.service.refuse_out_of_service(),
+    /// The permission for keys is checked where they are read or written.
+    async fn permit(&self, permission: Permission, caller: &Caller) -> Result<(), Status> {
+        match permission {
+            Permission::Nothing | Permission::Keys | Permission::Applied => Ok(()),
+            Permission::Identity => self.shared.require_user(caller).await.map(drop),
+            Permission::Root => self.shared.require_root(caller).await,
         }
+    }
+
+    /// As in etcd, a learner refuses a downgrade before it checks the caller.
+    fn refuse_change_on_learner(&self, request: &pb::DowngradeRequest) -> Result<(), Status> {
+        if compat::is_for_learners(request) { Ok(()) } else { self.shared.require(Need::VOTER) }
     }
 
     /// Whether a call counts toward the rate of its user. A user at its limit keeps its leases and
-    /// can release what others wait for. An administrator can change the limits, which are actions
-    /// of `Downgrade`.
+    /// can release what others wait for. An administrator can change the limits, also by the
+    /// actions of `Downgrade`.
     fn is_counted(&self, method: Method) -> bool {
         let is_exempt = matches!(
             method,
@@ -84,7 +131,7 @@ impl Table {
                 | Method::LockUnlock
                 | Method::MaintenanceDowngrade
         );
-        !is_exempt && self.origin == Origin::Client && self.service.has_user_limits()
+        !is_exempt && self.origin == Origin::Client && self.shared.has_user_limits()
     }
 }
 
@@ -126,7 +173,7 @@ macro_rules! calls {
     ($(
         $service:ident {
             $(
-                $method:ident $learner:ident $permission:ident $handler:ident
+                $method:ident $learner:ident $permission:ident $($handler:ident).+
                     $(after $check:ident)?:
                     $function:ident($request:ty) -> $answer:ty;
             )*
@@ -139,7 +186,7 @@ macro_rules! calls {
         permissions! { $($($method $permission;)*)* }
 
         /// Whether every learner answers the method. One with `--learner-serves` answers all.
-        pub(crate) fn is_for_learners(method: Method) -> bool {
+        fn is_for_learners(method: Method) -> bool {
             match method {
                 $($(Method::$method => learner!($learner),)*)*
             }
@@ -152,9 +199,9 @@ macro_rules! calls {
                     async fn $function(&self, caller: &Caller, request: $request)
                         -> Result<$answer, Status>
                     {
-                        $(self.service.$check(&request)?;)?
+                        $(self.$check(&request)?;)?
                         self.admit(Method::$method, caller).await?;
-                        self.service.$handler(caller, request).await
+                        self.$($handler).+(caller, request).await
                     }
                 )*
 
@@ -185,14 +232,14 @@ calls! {
     // The functions after `plain` decode the answers of those with encoded records.
 
     Kv {
-        KvRange any Keys send_range: range_spliced(pb::RangeRequest) -> SplicedRange;
-        KvRangeStream voter Keys range_stream:
+        KvRange any Keys kv.send_range: range_spliced(pb::RangeRequest) -> SplicedRange;
+        KvRangeStream voter Keys kv.range_stream:
             range_stream_spliced(pb::RangeRequest) -> Messages<spliced::RangeStreamResponse>;
-        KvPut voter Keys put: put_spliced(pb::PutRequest) -> spliced::PutResponse;
-        KvDeleteRange voter Keys delete_range:
+        KvPut voter Keys kv.put: put_spliced(pb::PutRequest) -> spliced::PutResponse;
+        KvDeleteRange voter Keys kv.delete_range:
             delete_range_spliced(pb::DeleteRangeRequest) -> spliced::DeleteRangeResponse;
-        KvTxn voter Keys txn: txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
-        KvCompact voter Root compact: compact(pb::CompactionRequest) -> pb::CompactionResponse;
+        KvTxn voter Keys kv.txn: txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
+        KvCompact voter Root kv.compact: compact(pb::CompactionRequest) -> pb::CompactionResponse;
     } plain {
         range(pb::RangeRequest) -> pb::RangeResponse = whole_range(range_spliced);
         range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>
@@ -204,130 +251,179 @@ calls! {
     };
 
     Watch {
-        WatchWatch voter Keys watch:
+        WatchWatch voter Keys watch.watch:
             watch_spliced(Messages<pb::WatchRequest>) -> Messages<WatchPiece>;
     } plain {
         watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse> = responses(watch_spliced);
     };
 
     Lease {
-        LeaseLeaseGrant voter Identity lease_grant:
+        LeaseLeaseGrant voter Identity lease.lease_grant:
             lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
-        LeaseLeaseRevoke voter Identity lease_revoke:
+        LeaseLeaseRevoke voter Identity lease.lease_revoke:
             lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
-        LeaseLeaseKeepAlive voter Keys lease_keep_alive:
+        LeaseLeaseKeepAlive voter Keys lease.lease_keep_alive:
             lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
             -> Messages<pb::LeaseKeepAliveResponse>;
-        LeaseLeaseTimeToLive voter Identity lease_time_to_live:
+        LeaseLeaseTimeToLive voter Identity lease.lease_time_to_live:
             lease_time_to_live(pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse;
-        LeaseLeaseLeases voter Identity lease_leases:
+        LeaseLeaseLeases voter Identity lease.lease_leases:
             lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
     };
 
     Cluster {
-        ClusterMemberAdd voter Root member_add:
+        ClusterMemberAdd voter Root cluster.member_add:
             member_add(pb::MemberAddRequest) -> pb::MemberAddResponse;
-        ClusterMemberRemove voter Root member_remove:
+        ClusterMemberRemove voter Root cluster.member_remove:
             member_remove(pb::MemberRemoveRequest) -> pb::MemberRemoveResponse;
-        ClusterMemberUpdate voter Root member_update:
+        ClusterMemberUpdate voter Root cluster.member_update:
             member_update(pb::MemberUpdateRequest) -> pb::MemberUpdateResponse;
-        ClusterMemberList voter Identity member_list:
+        ClusterMemberList voter Identity cluster.member_list:
             member_list(pb::MemberListRequest) -> pb::MemberListResponse;
-        ClusterMemberPromote voter Root member_promote:
+        ClusterMemberPromote voter Root cluster.member_promote:
             member_promote(pb::MemberPromoteRequest) -> pb::MemberPromoteResponse;
     };
 
     Repair {
-        RepairMember voter Root member_repair:
+        RepairMember voter Root repair.member_repair:
             member_repair(repairpb::MemberRepairRequest) -> repairpb::MemberRepairResponse;
     };
 
     Maintenance {
-        MaintenanceAlarm voter Identity alarm: alarm(pb::AlarmRequest) -> pb::AlarmResponse;
-        MaintenanceStatus any Identity status: status(pb::StatusRequest) -> pb::StatusResponse;
-        MaintenanceDefragment voter Root defragment:
+        MaintenanceAlarm voter Identity maintenance.alarm:
+            alarm(pb::AlarmRequest) -> pb::AlarmResponse;
+        MaintenanceStatus any Identity maintenance.status:
+            status(pb::StatusRequest) -> pb::StatusResponse;
+        MaintenanceDefragment voter Root maintenance.defragment:
             defragment(pb::DefragmentRequest) -> pb::DefragmentResponse;
-        MaintenanceHash voter Root hash: hash(pb::HashRequest) -> pb::HashResponse;
-        MaintenanceHashKV voter Root hash_kv: hash_kv(pb::HashKvRequest) -> pb::HashKvResponse;
-        MaintenanceSnapshot any Root snapshot:
+        MaintenanceHash voter Root maintenance.hash: hash(pb::HashRequest) -> pb::HashResponse;
+        MaintenanceHashKV voter Root maintenance.hash_kv:
+            hash_kv(pb::HashKvRequest) -> pb::HashKvResponse;
+        MaintenanceSnapshot any Root snapshots.snapshot:
             snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
-        MaintenanceMoveLeader voter Root move_leader:
+        MaintenanceMoveLeader voter Root maintenance.move_leader:
             move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
-        MaintenanceDowngrade any Root downgrade_or_migrate after refuse_change_on_learner:
+        MaintenanceDowngrade any Root actions.downgrade after refuse_change_on_learner:
             downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
     };
 
     Health {
-        HealthCheck voter Nothing health_check:
+        HealthCheck voter Nothing health.health_check:
             health_check(health::HealthCheckRequest) -> health::HealthCheckResponse;
-        HealthList voter Nothing health_list:
+        HealthList voter Nothing health.health_list:
             health_list(health::HealthListRequest) -> health::HealthListResponse;
-        HealthWatch voter Nothing health_watch:
+        HealthWatch voter Nothing health.health_watch:
             health_watch(health::HealthCheckRequest) -> Messages<health::HealthCheckResponse>;
     };
 
     Auth {
-        AuthAuthEnable voter Applied auth_enable:
+        AuthAuthEnable voter Applied users.auth_enable:
             auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse;
-        AuthAuthDisable voter Applied auth_disable:
+        AuthAuthDisable voter Applied users.auth_disable:
             auth_disable(pb::AuthDisableRequest) -> pb::AuthDisableResponse;
-        AuthAuthStatus voter Nothing auth_status:
+        AuthAuthStatus voter Nothing users.auth_status:
             auth_status(pb::AuthStatusRequest) -> pb::AuthStatusResponse;
-        AuthAuthenticate voter Nothing authenticate:
+        AuthAuthenticate voter Nothing users.authenticate:
             authenticate(pb::AuthenticateRequest) -> pb::AuthenticateResponse;
-        AuthUserAdd voter Applied user_add:
+        AuthUserAdd voter Applied users.user_add:
             user_add(pb::AuthUserAddRequest) -> pb::AuthUserAddResponse;
-        AuthUserGet voter Applied user_get:
+        AuthUserGet voter Applied users.user_get:
             user_get(pb::AuthUserGetRequest) -> pb::AuthUserGetResponse;
-        AuthUserList voter Applied user_list:
+        AuthUserList voter Applied users.user_list:
             user_list(pb::AuthUserListRequest) -> pb::AuthUserListResponse;
-        AuthUserDelete voter Applied user_delete:
+        AuthUserDelete voter Applied users.user_delete:
             user_delete(pb::AuthUserDeleteRequest) -> pb::AuthUserDeleteResponse;
-        AuthUserChangePassword voter Applied user_change_password:
+        AuthUserChangePassword voter Applied users.user_change_password:
             user_change_password(pb::AuthUserChangePasswordRequest)
             -> pb::AuthUserChangePasswordResponse;
-        AuthUserGrantRole voter Applied user_grant_role:
+        AuthUserGrantRole voter Applied users.user_grant_role:
             user_grant_role(pb::AuthUserGrantRoleRequest) -> pb::AuthUserGrantRoleResponse;
-        AuthUserRevokeRole voter Applied user_revoke_role:
+        AuthUserRevokeRole voter Applied users.user_revoke_role:
             user_revoke_role(pb::AuthUserRevokeRoleRequest) -> pb::AuthUserRevokeRoleResponse;
-        AuthRoleAdd voter Applied role_add:
+        AuthRoleAdd voter Applied users.role_add:
             role_add(pb::AuthRoleAddRequest) -> pb::AuthRoleAddResponse;
-        AuthRoleGet voter Applied role_get:
+        AuthRoleGet voter Applied users.role_get:
             role_get(pb::AuthRoleGetRequest) -> pb::AuthRoleGetResponse;
-        AuthRoleList voter Applied role_list:
+        AuthRoleList voter Applied users.role_list:
             role_list(pb::AuthRoleListRequest) -> pb::AuthRoleListResponse;
-        AuthRoleDelete voter Applied role_delete:
+        AuthRoleDelete voter Applied users.role_delete:
             role_delete(pb::AuthRoleDeleteRequest) -> pb::AuthRoleDeleteResponse;
-        AuthRoleGrantPermission voter Applied role_grant_permission:
+        AuthRoleGrantPermission voter Applied users.role_grant_permission:
             role_grant_permission(pb::AuthRoleGrantPermissionRequest)
             -> pb::AuthRoleGrantPermissionResponse;
-        AuthRoleRevokePermission voter Applied role_revoke_permission:
+        AuthRoleRevokePermission voter Applied users.role_revoke_permission:
             role_revoke_permission(pb::AuthRoleRevokePermissionRequest)
             -> pb::AuthRoleRevokePermissionResponse;
     };
 
     Election {
-        ElectionCampaign voter Keys campaign:
+        ElectionCampaign voter Keys locks.election.campaign:
             campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
-        ElectionProclaim voter Keys proclaim:
+        ElectionProclaim voter Keys locks.election.proclaim:
             proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
-        ElectionLeader voter Keys leader_of:
+        ElectionLeader voter Keys locks.election.leader:
             leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
-        ElectionObserve voter Keys observe:
+        ElectionObserve voter Keys locks.election.observe:
             observe(v3electionpb::LeaderRequest) -> Messages<v3electionpb::LeaderResponse>;
-        ElectionResign voter Keys resign:
+        ElectionResign voter Keys locks.election.resign:
             resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
     };
 
     Lock {
-        LockLock voter Keys lock: lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
-        LockUnlock voter Keys unlock: unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
+        LockLock voter Keys locks.lock.lock: lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
+        LockUnlock voter Keys locks.lock.unlock:
+            unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
     };
 
     Inspect {
-        InspectUsage voter Keys usage: usage(inspectpb::UsageRequest) -> inspectpb::UsageResponse;
-        InspectTop any Root top: top(inspectpb::TopRequest) -> Messages<inspectpb::TopResponse>;
+        InspectUsage voter Keys inspect.usage:
+            usage(inspectpb::UsageRequest) -> inspectpb::UsageResponse;
+        InspectTop any Root inspect.top:
+            top(inspectpb::TopRequest) -> Messages<inspectpb::TopResponse>;
     };
+}
+
+/// Implements etcdd's later services, with rows as above. These calls do not count toward the rate
+/// of a user, so that an administrator can always change the limits.
+macro_rules! own_calls {
+    ($($service:ident {
+        $($learner:ident $permission:ident $($field:ident).+:
+            $function:ident($request:ty) -> $answer:ty;)*
+    })*) => {$(
+        #[async_trait]
+        impl services::$service for Table {
+            $(async fn $function(&self, caller: &Caller, request: $request)
+                -> Result<$answer, Status>
+            {
+                let (voter, leader) = (!learner!($learner), caller.requires_leader);
+                self.shared.require(Need { voter, leader, ..Need::DATA })?;
+                self.permit(Permission::$permission, caller).await?;
+                self.$($field).+.$function(caller, request).await
+            })*
+        }
+    )*};
+}
+
+own_calls! {
+    Limits {
+        voter Root actions.limits: limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
+        voter Root actions.limits:
+            limits_change(limitspb::ChangeRequest) -> limitspb::LimitsResponse;
+    }
+    Migrate {
+        any Root actions.migrate:
+            migrate_status(migratepb::StatusRequest) -> migratepb::StatusResponse;
+        any Root actions.migrate: migrate_hash(migratepb::HashRequest) -> migratepb::HashResponse;
+        voter Root actions.migrate:
+            migrate_finish(migratepb::FinishRequest) -> migratepb::FinishResponse;
+        voter Root actions.migrate:
+            migrate_reopen(migratepb::ReopenRequest) -> migratepb::ReopenResponse;
+    }
+    Upgrade {
+        any Identity upgrade: upgrade_status(upgradepb::StatusRequest) -> upgradepb::StatusResponse;
+        any Root upgrade: upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;
+        any Root upgrade: former_hash(pb::HashKvRequest) -> pb::HashKvResponse;
+    }
 }
 
 async fn decoded<M: Message + Default>(answer: impl Message) -> Result<M, Status> {

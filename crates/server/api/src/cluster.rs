@@ -13,12 +13,17 @@ use services::Caller;
 use state::{MemberChange, Members};
 use tonic::Status;
 use units::NodeId;
-use urls::Urls;
+use urls::{Urls, ids};
 
-use crate::service::Service;
-use crate::{error, ids};
+use crate::error;
+use crate::shared::Shared;
 
-impl Service {
+/// The handlers of the calls.
+pub(crate) struct Cluster {
+    pub(crate) shared: Shared,
+}
+
+impl Cluster {
     pub(crate) async fn member_add(
         &self,
         _: &Caller,
@@ -37,7 +42,7 @@ impl Service {
         };
         let members = self.change(MemberChange::Add(added.clone())).await?;
         Ok(MemberAddResponse {
-            header: Some(self.header_without_revision()),
+            header: Some(self.shared.header_without_revision()),
             member: Some(message(&added)),
             members: listed(&members),
         })
@@ -50,7 +55,7 @@ impl Service {
     ) -> Result<MemberRemoveResponse, Status> {
         let id = NodeId(request.id);
         let members = self.change(MemberChange::Remove { id }).await?;
-        let header = Some(self.header_without_revision());
+        let header = Some(self.shared.header_without_revision());
         Ok(MemberRemoveResponse { header, members: listed(&members) })
     }
 
@@ -62,7 +67,7 @@ impl Service {
         let MemberUpdateRequest { id, peer_urls } = request;
         let id = NodeId(id);
         let members = self.change(MemberChange::Update { id, peer_urls }).await?;
-        let header = Some(self.header_without_revision());
+        let header = Some(self.shared.header_without_revision());
         Ok(MemberUpdateResponse { header, members: listed(&members) })
     }
 
@@ -72,10 +77,10 @@ impl Service {
         request: MemberListRequest,
     ) -> Result<MemberListResponse, Status> {
         if request.linearizable {
-            self.linearize().await?;
+            self.shared.linearize().await?;
         }
-        let members = listed(&self.handle.published().members);
-        let header = Some(self.header_without_revision());
+        let members = listed(&self.shared.handle.published().members);
+        let header = Some(self.shared.header_without_revision());
         Ok(MemberListResponse { header, members })
     }
 
@@ -85,19 +90,17 @@ impl Service {
         request: MemberPromoteRequest,
     ) -> Result<MemberPromoteResponse, Status> {
         let id = NodeId(request.id);
-        let promoted = self.handle.promote_with_token(id, caller.token.as_deref()).await;
+        let promoted = self.shared.handle.promote_with_token(id, caller.token.as_deref()).await;
         let members = promoted.map_err(error::of_host)?;
-        let header = Some(self.header_without_revision());
+        let header = Some(self.shared.header_without_revision());
         Ok(MemberPromoteResponse { header, members: listed(&members) })
     }
-}
 
-impl Service {
     /// Refuses URLs that the members' transport cannot connect to. Such a member would count
     /// towards the quorum, but could never take part. (etcd's transport connects to every URL that
     /// etcd accepts.)
     fn check_reach(&self, urls: &Urls) -> Result<(), Status> {
-        let schemes = self.options.peer_schemes;
+        let schemes = self.shared.options.peer_schemes;
         match urls.iter().find(|url| !schemes.contains(&url.scheme())) {
             None => Ok(()),
             Some(url) => Err(error::member_out_of_reach(url, schemes)),
@@ -105,7 +108,7 @@ impl Service {
     }
 
     async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Status> {
-        if let Some(why) = self.handle.published().forbids_change(&change) {
+        if let Some(why) = self.shared.handle.published().forbids_change(&change) {
             return Err(error::forbidden(why));
         }
         if let MemberChange::Add(state::Member { peer_urls, .. })
@@ -118,9 +121,10 @@ impl Service {
                 }
             }
         }
-        let failed =
-            |why| error::of_journal(&self.handle, why).unwrap_or_else(|| error::of_host(why));
-        self.handle.change(change).await.map_err(failed)
+        let failed = |why| {
+            error::of_journal(&self.shared.handle, why).unwrap_or_else(|| error::of_host(why))
+        };
+        self.shared.handle.change(change).await.map_err(failed)
     }
 }
 

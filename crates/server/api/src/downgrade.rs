@@ -2,18 +2,21 @@
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
-use services::Caller;
 use state::{Version, downgrade_to};
 use tonic::Status;
 use tracing::warn;
 
 use crate::error;
-use crate::service::Service;
+use crate::shared::Shared;
 
-impl Service {
+/// The handlers of the calls.
+pub(crate) struct Downgrades {
+    pub(crate) shared: Shared,
+}
+
+impl Downgrades {
     pub(crate) async fn downgrade(
         &self,
-        _: &Caller,
         request: DowngradeRequest,
     ) -> Result<DowngradeResponse, Status> {
         let action = DowngradeAction::try_from(request.action);
@@ -24,24 +27,27 @@ impl Service {
                 let current = current.inspect_err(|status| {
                     warn!("error" = status.message(), "reject downgrade request");
                 })?;
-                self.propose(downgrade_to(current.previous())).await?;
+                self.shared.propose(downgrade_to(current.previous())).await?;
                 current
             }
             DowngradeAction::Cancel => {
                 let (current, target) = self.versions().await?;
                 // As in etcd, the call also succeeds if no downgrade is enabled.
                 if target.is_some() {
-                    self.propose(downgrade_to(None)).await?;
+                    self.shared.propose(downgrade_to(None)).await?;
                 }
                 current
             }
         };
-        Ok(DowngradeResponse { header: Some(self.header()), version: format!("{major}.{minor}") })
+        Ok(DowngradeResponse {
+            header: Some(self.shared.header()),
+            version: format!("{major}.{minor}"),
+        })
     }
 
     /// Checks that the cluster can be downgraded to this version. Returns the cluster's version.
     async fn validate_downgrade(&self, text: &str) -> Result<Version, Status> {
-        if let Some(why) = self.handle.published().forbids(&downgrade_to(None)) {
+        if let Some(why) = self.shared.handle.published().forbids(&downgrade_to(None)) {
             return Err(error::forbidden(why));
         }
         let asked = major_and_minor(text).ok_or_else(error::wrong_downgrade_format)?;
@@ -54,8 +60,8 @@ impl Service {
 
     /// The cluster's version and the target of its downgrade, by a linearizable read.
     async fn versions(&self) -> Result<(Version, Option<Version>), Status> {
-        self.linearize().await?;
-        let published = self.handle.published();
+        self.shared.linearize().await?;
+        let published = self.shared.handle.published();
         let current = published.cluster_version.ok_or_else(error::cluster_version_unavailable)?;
         Ok((current, published.downgrade))
     }

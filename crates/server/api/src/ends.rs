@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use host::Handle;
+use lifecycle::{Need, Obstacle};
 use services::Caller;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -60,8 +61,9 @@ impl Ends {
         let looking = tokio::spawn(async move {
             loop {
                 time::sleep(election_timeout).await;
-                looks.check(|| handle.leading().leadership.leader.is_some());
-                let is_out = handle.is_out_of_service();
+                let obstacle = || handle.condition(Need::LEADER).obstacle(Need::LEADER);
+                looks.check(|| obstacle() != Some(Obstacle::NoLeader));
+                let is_out = obstacle() == Some(Obstacle::OutOfService);
                 service.send_if_modified(|was_out| std::mem::replace(was_out, is_out) != is_out);
             }
         });

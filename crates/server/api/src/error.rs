@@ -4,6 +4,7 @@
 //! `ErrGRPC…` in etcd's client library.
 
 use host::{Handle, TimeoutCause};
+use lifecycle::Obstacle;
 use proto::{ApplyRule, Reason};
 use state::check::InvalidRequest;
 use state::open::Forbidden;
@@ -11,6 +12,8 @@ use state::{Refusal, auth};
 use tonic::{Code, Status};
 use units::NodeId;
 use urls::{Scheme, Url};
+
+use crate::policy::Policy;
 
 /// Defines a function for each error that etcd has a name for.
 macro_rules! known {
@@ -297,7 +300,7 @@ pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> 
     let fault = handle.journal_refusal()?;
     match error {
         // Clients retry after `Unavailable` until their deadline, and do not show the text.
-        host::Error::NoLeader => Some(Status::failed_precondition(format!("etcdd: {fault}"))),
+        host::Error::NoLeader => Some(of_obstacle(Obstacle::Journal(fault))),
         host::Error::TimedOut(_) => {
             Some(Status::unavailable(format!("etcdd: {fault}; the write may still be applied")))
         }
@@ -310,9 +313,19 @@ pub(crate) fn out_of_service() -> Status {
     Status::unavailable(format!("{}: see `etcdctl endpoint status`", proto::OUT_OF_SERVICE))
 }
 
+/// The refusal of a member that cannot serve.
+pub(crate) fn of_obstacle(obstacle: Obstacle) -> Status {
+    match obstacle {
+        Obstacle::Journal(fault) => Status::failed_precondition(format!("etcdd: {fault}")),
+        Obstacle::Learner => not_supported_for_learner(),
+        Obstacle::NoLeader => no_leader(),
+        Obstacle::OutOfService => out_of_service(),
+    }
+}
+
 /// Like [`of_proposal`], but names a fault of the journal.
 pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
-    if error == host::Error::NotCapable && handle.peek(|state| state.open_version().is_none()) {
+    if error == host::Error::NotCapable && Policy::of(handle).has_levels {
         return needs_upgrade();
     }
     of_journal(handle, error).unwrap_or_else(|| of_proposal(error))

@@ -2,43 +2,32 @@
 //! front end does so in addition before it reads a message, with the headers of the call.
 
 use axum::http::HeaderMap;
+use lifecycle::Obstacle;
 use proto::Method;
-use services::{Caller, metadata};
+use services::metadata;
 use tonic::Status;
 
-use crate::{calls, error};
+use crate::error;
 
 /// Go's client sends its version in this header.
-pub(crate) const GO_CLIENT_HEADER: &str = "client-api-version";
+const GO_CLIENT_HEADER: &str = "client-api-version";
 
-/// The member's state, as far as it decides which calls are accepted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
-    /// Whether it knows a leader.
-    pub(crate) has_leader: bool,
-    /// Whether it is a learner that answers only some calls.
-    pub(crate) is_learner: bool,
-}
-
-/// Refuses a call that this member cannot answer at present.
+/// Refuses a call that meets an obstacle, or has an invalid header.
 pub(crate) fn admit(
     method: Method,
-    caller: &Caller,
     headers: &HeaderMap,
-    standing: Standing,
+    obstacle: Option<Obstacle>,
 ) -> Result<(), Status> {
-    // The order is etcd's. It decides the error when several checks fail.
-    if standing.is_learner && !calls::is_for_learners(method) {
-        return Err(error::not_supported_for_learner());
-    }
     let version = metadata(headers, GO_CLIENT_HEADER);
-    if version.is_some_and(|version| std::str::from_utf8(version.as_bytes()).is_err()) {
-        return Err(error::invalid_client_api_version());
+    let is_malformed = version.is_some_and(|version| str::from_utf8(version.as_bytes()).is_err());
+    // The order is etcd's. It decides the error when several checks fail.
+    match obstacle {
+        Some(Obstacle::OutOfService) if method == Method::MaintenanceStatus => Ok(()),
+        Some(Obstacle::OutOfService) if version.is_some() => Err(error::no_connection()),
+        None | Some(Obstacle::NoLeader) if is_malformed => Err(error::invalid_client_api_version()),
+        Some(obstacle) => Err(error::of_obstacle(obstacle)),
+        None => Ok(()),
     }
-    if caller.requires_leader && !standing.has_leader {
-        return Err(error::no_leader());
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -11,12 +11,17 @@ use proto::health::{
 use services::{Caller, Messages};
 use tonic::Status;
 
-use crate::service::Service;
+use crate::shared::Shared;
 
 /// The name that stands for the whole server, the only one that etcd has.
 const OVERALL: &str = "";
 
-impl Service {
+/// The handlers of the calls.
+pub(crate) struct Health {
+    pub(crate) shared: Shared,
+}
+
+impl Health {
     pub(crate) async fn health_check(
         &self,
         _: &Caller,
@@ -43,7 +48,7 @@ impl Service {
         caller: &Caller,
         request: HealthCheckRequest,
     ) -> Result<Messages<HealthCheckResponse>, Status> {
-        let mut end = self.ends.of(caller);
+        let mut end = self.shared.ends.of(caller);
         let is_known = request.service == OVERALL;
         let status = if is_known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
         // It does not change until the member stops.

@@ -10,28 +10,29 @@ use axum::extract::{Path, RawQuery, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
+use lifecycle::{Need, Obstacle};
 use port::{JSON, Query, TEXT, failure, not_found, page};
-use proto::RELEASE_HEADER;
 use proto::etcdserverpb::{AlarmType, RangeRequest};
+use proto::{ETCD_VERSION as VERSION, RELEASE_HEADER};
 use state::read;
 
-use crate::metrics_page::metrics;
+use crate::error;
+use crate::metrics_page::{Pages, metrics};
 use crate::peer_pages::{downgrade_enabled, hash_kv, members, promote};
-use crate::service::Service;
-use crate::{VERSION, error};
+use crate::shared::Shared;
 
 /// The pages for clients.
-pub(crate) fn pages(service: Service) -> Router {
-    checks().route("/version", page(version)).with_state(service)
+pub(crate) fn client_pages(pages: Pages) -> Router {
+    checks().route("/version", page(version)).with_state(pages)
 }
 
 /// The pages for monitoring: the health checks and the metrics.
-pub(crate) fn check_pages(service: Service) -> Router {
-    checks().fallback(not_found).with_state(service)
+pub(crate) fn check_pages(pages: Pages) -> Router {
+    checks().fallback(not_found).with_state(pages)
 }
 
 /// The pages of both.
-fn checks() -> Router<Service> {
+fn checks() -> Router<Pages> {
     Router::new()
         .route("/health", page(health))
         .route("/metrics", any(metrics))
@@ -42,7 +43,7 @@ fn checks() -> Router<Service> {
 }
 
 /// The pages for other members.
-pub(crate) fn peer_pages(service: Service) -> Router {
+pub(crate) fn peer_pages(service: Shared) -> Router {
     Router::new()
         .route("/downgrade/enabled", page(downgrade_enabled))
         .route("/members", page(members))
@@ -53,18 +54,18 @@ pub(crate) fn peer_pages(service: Service) -> Router {
         .with_state(service)
 }
 
-async fn version(State(service): State<Service>) -> Response {
-    ([(RELEASE_HEADER, service.facts.release)], version_page(&service, VERSION)).into_response()
+async fn version(State(pages): State<Pages>) -> Response {
+    ([(RELEASE_HEADER, pages.facts.release)], version_page(&pages.shared, VERSION)).into_response()
 }
 
 /// A leader of etcd raises the cluster's version to the lowest one on these pages. So the members
 /// of an open cluster report the version for which it is open.
-async fn peer_version(State(service): State<Service>) -> Response {
-    let server = service.open_version().map_or(VERSION.to_owned(), |open| open.to_string());
+async fn peer_version(State(service): State<Shared>) -> Response {
+    let server = service.policy().admitted_etcd.map_or(VERSION.to_owned(), |open| open.to_string());
     version_page(&service, &server)
 }
 
-fn version_page(service: &Service, server: &str) -> Response {
+fn version_page(service: &Shared, server: &str) -> Response {
     let cluster = service.handle.published().cluster_version;
     let known = |unknown: &str| cluster.map_or(unknown.to_owned(), |version| version.to_string());
     let text = format!(
@@ -75,10 +76,10 @@ fn version_page(service: &Service, server: &str) -> Response {
     ([(header::CONTENT_TYPE, JSON)], text).into_response()
 }
 
-async fn health(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
+async fn health(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
     let query = Query(query.unwrap_or_default());
-    let problem = service.health_problem(&query).await;
-    let monitor = &service.monitor;
+    let problem = pages.health_problem(&query).await;
+    let monitor = &pages.shared.monitor;
     let count = if problem.is_none() { &monitor.healthy } else { &monitor.unhealthy };
     count.add(1);
     let (code, text) = match problem {
@@ -93,34 +94,34 @@ async fn health(State(service): State<Service>, RawQuery(query): RawQuery) -> Re
     (code, [(header::CONTENT_TYPE, TEXT)], text).into_response()
 }
 
-async fn livez(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
-    service.check(LIVEZ, &Check::LIVE, query).await
+async fn livez(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+    pages.check(LIVEZ, &Check::LIVE, query).await
 }
 
-async fn readyz(State(service): State<Service>, RawQuery(query): RawQuery) -> Response {
-    service.check(READYZ, &Check::READY, query).await
+async fn readyz(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+    pages.check(READYZ, &Check::READY, query).await
 }
 
 async fn livez_check(
-    State(service): State<Service>,
+    State(pages): State<Pages>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
     request: Request,
 ) -> Response {
     match Check::LIVE.into_iter().find(|check| check.name() == name) {
-        Some(check) => service.check(LIVEZ, &[check], query).await,
+        Some(check) => pages.check(LIVEZ, &[check], query).await,
         None => not_found(request).await,
     }
 }
 
 async fn readyz_check(
-    State(service): State<Service>,
+    State(pages): State<Pages>,
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
     request: Request,
 ) -> Response {
     match Check::READY.into_iter().find(|check| check.name() == name) {
-        Some(check) => service.check(READYZ, &[check], query).await,
+        Some(check) => pages.check(READYZ, &[check], query).await,
         None => not_found(request).await,
     }
 }
@@ -156,7 +157,7 @@ impl Check {
     }
 }
 
-impl Service {
+impl Pages {
     /// Runs checks of a page, all of them even when one fails.
     async fn check(&self, page: &'static str, checks: &[Check], query: Option<String>) -> Response {
         let query = Query(query.unwrap_or_default());
@@ -164,7 +165,7 @@ impl Service {
         let mut is_well = true;
         for check in checks.iter().filter(|check| !excludes(&query, check.name())) {
             let held = self.holds(*check).await;
-            self.monitor.checked(page, check.name(), held.is_ok());
+            self.shared.monitor.checked(page, check.name(), held.is_ok());
             match held {
                 Ok(()) => writeln!(lines, "[+]{} ok", check.name()),
                 Err(reason) => {
@@ -175,6 +176,9 @@ impl Service {
             .expect("writing to a string does not fail");
         }
         if !is_well {
+            if let Some(wait) = self.wait.as_ref().and_then(|wait| wait.borrow().clone()) {
+                lines += &format!("[-]started failed: {wait}\n");
+            }
             return failure(StatusCode::SERVICE_UNAVAILABLE, lines);
         }
         let text = if query.has("verbose") { lines + "ok\n" } else { "ok\n".to_owned() };
@@ -184,16 +188,18 @@ impl Service {
 
     async fn holds(&self, check: Check) -> Result<(), String> {
         match check {
-            Check::DataCorruption | Check::LinearizableRead if self.handle.is_out_of_service() => {
-                Err(error::out_of_service().message().to_owned())
+            Check::DataCorruption | Check::LinearizableRead
+                if self.shared.obstacle(Need::DATA).is_some() =>
+            {
+                Err(error::in_words(&error::out_of_service()))
             }
             Check::DataCorruption => {
-                let is_corrupt = self.handle.published().alarms.any(AlarmType::Corrupt);
+                let is_corrupt = self.shared.handle.published().alarms.any(AlarmType::Corrupt);
                 if is_corrupt { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
             }
             Check::LinearizableRead => self.read_one(Freshness::Linearizable).await,
             Check::NonLearner => {
-                let refuses = self.refuses_as_learner();
+                let refuses = self.shared.obstacle(Need::VOTER) == Some(Obstacle::Learner);
                 if refuses { Err("not supported for learner".to_owned()) } else { Ok(()) }
             }
             Check::SerializableRead => self.read_one(Freshness::Serializable).await,
@@ -204,10 +210,12 @@ impl Service {
     async fn health_problem(&self, query: &Query) -> Option<String> {
         // Older kubelets use the serializable check for liveness, and a restart would cost a vote.
         let is_serializable = query.values("serializable").next() == Some("true");
-        if self.handle.is_out_of_service() {
-            return (!is_serializable).then(|| error::out_of_service().message().to_owned());
+        let obstacle =
+            self.shared.obstacle(if is_serializable { Need::DATA } else { Need::LINEARIZABLE });
+        if obstacle == Some(Obstacle::OutOfService) {
+            return (!is_serializable).then(|| error::in_words(&error::out_of_service()));
         }
-        let alarms = Arc::clone(&self.handle.published().alarms);
+        let alarms = Arc::clone(&self.shared.handle.published().alarms);
         for alarm in alarms.of(AlarmType::None) {
             let name =
                 AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
@@ -217,27 +225,22 @@ impl Service {
         }
         let freshness =
             if is_serializable { Freshness::Serializable } else { Freshness::Linearizable };
-        // The page needs no login, so it names only the kind of the fault.
-        if freshness == Freshness::Linearizable
-            && let Some(fault) = self.handle.journal_refusal()
-        {
-            return Some(format!("JOURNAL ERROR:{fault}"));
+        match obstacle {
+            // The page needs no login, so it names only the kind of the fault.
+            Some(Obstacle::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
+            Some(Obstacle::NoLeader) => Some("RAFT NO LEADER".to_owned()),
+            _ => self.read_one(freshness).await.err().map(|why| format!("RANGE ERROR:{why}")),
         }
-        if freshness == Freshness::Linearizable && self.leader().is_none() {
-            return Some("RAFT NO LEADER".to_owned());
-        }
-        let read = self.read_one(freshness).await;
-        read.err().map(|reason| format!("RANGE ERROR:{reason}"))
     }
 
     /// Reads at most one key, to check that reads work.
     async fn read_one(&self, freshness: Freshness) -> Result<(), String> {
         let read = async {
             if freshness == Freshness::Linearizable {
-                self.linearize().await?;
+                self.shared.linearize().await?;
             }
             let request = RangeRequest { keys_only: true, limit: 1, ..RangeRequest::default() };
-            self.read(move |state| read::range(state, &request)).await
+            self.shared.read(move |state| read::range(state, &request)).await
         };
         match read.await {
             Ok(_) => Ok(()),

@@ -3,29 +3,17 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use identity::{AuthToken, Passwords};
-use proto::Method;
+use identity::AuthToken;
 use proto::etcdserverpb::RequestHeader;
 use services::Caller;
 use state::{Published, Refusal, auth};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 use tracing::warn;
 
-use crate::calls::{Permission, needed};
 use crate::error;
-use crate::service::Service;
-
-/// How users prove who they are.
-pub struct Logins {
-    /// The kind of token that a user gets for its password: `--auth-token`.
-    pub tokens: AuthToken,
-    /// Checks and hashes passwords.
-    pub passwords: Passwords,
-    /// Whether the common name in a client's certificate is the name of its user:
-    /// `--client-cert-auth`.
-    pub by_certificate: bool,
-}
+use crate::shared::Shared;
+use crate::tenants::WatcherPlace;
 
 /// The user for whom a call is made. It has no name if authentication is disabled, or if the caller
 /// has not said who it is.
@@ -70,7 +58,7 @@ pub(crate) fn failed(error: identity::Error) -> Status {
     }
 }
 
-impl Service {
+impl Shared {
     /// Finds out for whom a call is made.
     ///
     /// # Errors
@@ -121,11 +109,10 @@ impl Service {
         Ok(Identity { user: Some(user), revision })
     }
 
-    /// The user of a simple token. In an open cluster, the login can be the entry after the index
-    /// in the token, because etcd builds its tokens so.
+    /// The user of a simple token.
     async fn user_of(&self, token: &str) -> Result<Arc<str>, Status> {
         let mut user = self.handle.user_of(token);
-        if user.is_none() && self.open_version().is_some() {
+        if user.is_none() && !self.policy().has_exact_tokens {
             self.linearize().await?;
             user = self.handle.user_of(token);
         }
@@ -150,16 +137,6 @@ impl Service {
         }
     }
 
-    /// Checks what the table of calls says that the caller needs. The permission for keys is
-    /// checked where they are read or written.
-    pub(crate) async fn admit(&self, method: Method, caller: &Caller) -> Result<(), Status> {
-        match needed(method) {
-            Permission::Nothing | Permission::Keys | Permission::Applied => Ok(()),
-            Permission::Identity => self.require_user(caller).await.map(|_| ()),
-            Permission::Root => self.require_root(caller).await,
-        }
-    }
-
     /// Refuses a caller that has not said who it is, if authentication is enabled.
     pub(crate) async fn require_user(&self, caller: &Caller) -> Result<Identity, Status> {
         let identity = self.identify(caller).await?;
@@ -174,5 +151,27 @@ impl Service {
         let identity = self.identify(caller).await?;
         let permitted = self.handle.published().auth.check_root(identity.user());
         permitted.map_err(|refusal| error::of_refusal(refusal.into()))
+    }
+}
+
+impl Shared {
+    /// Whether any user has limits.
+    pub(crate) fn has_user_limits(&self) -> bool {
+        self.handle.peek(|state| state.limits().has_user_limits())
+    }
+
+    /// Counts a call of a user, and refuses it if the user is at its limit of requests.
+    pub(crate) fn check_rate(&self, user: &str) -> Result<(), Status> {
+        let limit = self.handle.peek(|state| state.limits().user(user)?.requests_per_second);
+        limit.map_or(Ok(()), |per_second| self.tenants.admit(user, per_second, Instant::now()))
+    }
+
+    /// Counts a new watcher of a user, and refuses it if the user is at its limit of watchers.
+    pub(crate) fn count_watcher(&self, user: &str) -> Result<WatcherPlace, Status> {
+        if user.is_empty() {
+            return Ok(WatcherPlace::default());
+        }
+        let limit = self.handle.peek(|state| state.limits().user(user)?.watchers_max);
+        self.tenants.add_watcher(user, limit)
     }
 }

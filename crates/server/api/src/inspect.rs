@@ -17,12 +17,17 @@ use crate::activity::{Grouping, Recording};
 use crate::ends::StreamEnd;
 use crate::error;
 use crate::identify::Identity;
-use crate::service::Service;
+use crate::shared::Shared;
 
 /// The time between reports. Each report visits all watchers, so it must not be too frequent.
 const INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;
 
-impl Service {
+/// The handlers of the calls.
+pub(crate) struct Inspect {
+    pub(crate) shared: Shared,
+}
+
+impl Inspect {
     pub(crate) async fn usage(
         &self,
         caller: &Caller,
@@ -31,10 +36,11 @@ impl Service {
         if request.key.is_empty() {
             return Err(error::empty_key());
         }
-        self.linearize().await?;
-        let identity = self.identify(caller).await?;
-        let flow = self.queues.flow(caller, identity.user());
-        let counted = Some(self.handle.published()).filter(|state| state.is_counted(&request));
+        self.shared.linearize().await?;
+        let identity = self.shared.identify(caller).await?;
+        let flow = self.shared.queues.flow(caller, identity.user());
+        let counted =
+            Some(self.shared.handle.published()).filter(|state| state.is_counted(&request));
         let measure = move |state: &Published| {
             let UsageRequest { key, range_end, .. } = &request;
             let permitted = state.auth.check(identity.caller(), Access::Read, key, range_end);
@@ -44,10 +50,10 @@ impl Service {
             }
         };
         let mut response = match counted {
-            Some(state) => self.glance(|_| measure(&state))?,
-            None => self.read_for(flow, measure).await?,
+            Some(state) => self.shared.glance(|_| measure(&state))?,
+            None => self.shared.read_for(flow, measure).await?,
         };
-        self.complete(&mut response.header);
+        self.shared.complete(&mut response.header);
         Ok(response)
     }
 
@@ -68,10 +74,14 @@ impl Service {
         let mut ticks = interval_at(Instant::now() + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let reports = Reports {
-            service: self.clone(),
-            identity: self.identify(caller).await?,
-            recording: Arc::new(self.activity.record(Grouping { separator, depth, by_host })?),
-            end: self.ends.of(caller),
+            service: self.shared.clone(),
+            identity: self.shared.identify(caller).await?,
+            recording: Arc::new(self.shared.activity.record(Grouping {
+                separator,
+                depth,
+                by_host,
+            })?),
+            end: self.shared.ends.of(caller),
             ticks,
         };
         let reports = stream::try_unfold(reports, |mut reports| async move {
@@ -83,7 +93,7 @@ impl Service {
 
 /// The stream of one call of `Top`.
 struct Reports {
-    service: Service,
+    service: Shared,
     identity: Identity,
     recording: Arc<Recording>,
     end: StreamEnd,

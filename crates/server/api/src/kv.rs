@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use budget::{Grant, Purpose};
 use futures_util::{StreamExt, stream};
+use lifecycle::Need;
 use prost::Message;
 use proto::NESTING_MAX;
 use proto::etcdserverpb::range_request::SortTarget;
@@ -19,8 +20,8 @@ use scheduler::fair::Flow;
 use services::{Caller, Messages, PayloadKind, Unsent};
 use state::read::Allowance;
 use state::{
-    ANSWER_BYTES_MAX, Command, Level, Outcome, Published, RangePiece, RangeRest, RangeStream,
-    Refusal, StreamRefusal, Version, check, permit, read,
+    ANSWER_BYTES_MAX, Command, Level, Published, RangePiece, RangeRest, RangeStream, Refusal,
+    StreamRefusal, Verdict, Version, check, permit, read,
 };
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -30,7 +31,7 @@ use crate::activity::{received, sent};
 use crate::attributes::Described;
 use crate::error;
 use crate::identify::Identity;
-use crate::service::{Service, expect_outcome};
+use crate::shared::{Shared, expect_outcome};
 use crate::slow::Reading;
 use crate::turns::{Collected, SMALL_BYTES};
 
@@ -44,7 +45,13 @@ struct Chunks {
     sorting: Grant,
 }
 
-impl Service {
+/// The handlers of the calls.
+#[derive(Clone)]
+pub(crate) struct Kv {
+    pub(crate) shared: Shared,
+}
+
+impl Kv {
     /// Reads a range, or its beginning if it is long.
     pub(crate) async fn begin_range(
         &self,
@@ -53,18 +60,18 @@ impl Service {
     ) -> Result<RangePiece, Status> {
         // The gate admits learners to every range, because it has not read the request.
         if !request.serializable {
-            self.refuse_learner()?;
+            self.shared.require(Need::VOTER)?;
         }
         check::range(request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("range", || request.attributes());
-        let reading = Reading::begin(self.handle.metrics(), self.options.slow_read);
+        let reading = Reading::begin(self.shared.handle.metrics(), self.shared.options.slow_read);
         let answer = self.read_range(caller, request).await;
         reading.end_range(request, &answer);
         let (mut response, rest) = answer?;
-        self.complete(&mut response.header);
-        self.activity.count(&request.key, request, &response);
+        self.shared.complete(&mut response.header);
+        self.shared.activity.count(&request.key, request, &response);
         if let Some(rest) = &rest {
-            self.activity.count_key(&request.key, || sent(rest.bytes()));
+            self.shared.activity.count_key(&request.key, || sent(rest.bytes()));
         }
         Ok((response, rest))
     }
@@ -76,22 +83,23 @@ impl Service {
     ) -> Result<Messages<RangeStreamResponse>, Status> {
         check::range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("range_streaming", || request.attributes());
-        let range = RangeStream::new(request.clone(), self.options.request_bytes_max);
+        let range = RangeStream::new(request.clone(), self.shared.options.request_bytes_max);
         let range = range.map_err(|refusal| match refusal {
             StreamRefusal::Filters => error::range_stream_filters(),
             StreamRefusal::Order => error::range_stream_sort(),
         })?;
         if !request.serializable {
-            self.linearize().await?;
+            self.shared.linearize().await?;
         }
-        let identity = self.identify(caller).await?;
-        permit_range(&self.handle.published(), &identity, &request).map_err(error::of_refusal)?;
+        let identity = self.shared.identify(caller).await?;
+        permit_range(&self.shared.handle.published(), &identity, &request)
+            .map_err(error::of_refusal)?;
         let key = request.key.clone();
-        self.activity.count_key(&key, || received(request.encoded_len()));
+        self.shared.activity.count_key(&key, || received(request.encoded_len()));
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
         // The first chunk fixes the revision of all chunks, and the client can delay it. So its
         // read checks the permission again.
-        let flow = self.queues.flow(caller, identity.user());
+        let flow = self.shared.queues.flow(caller, identity.user());
         let (unchecked, sorting) = (Some((identity, request)), Grant::default());
         let chunks = Some(Chunks { range, flow, unchecked, sorting });
         let chunks = stream::try_unfold((chunks, None), move |(chunks, unsent)| {
@@ -108,7 +116,7 @@ impl Service {
                     service.chunk(chunks).await.map(|chunk| {
                         let (chunk, rest) = chunk?;
                         let bytes = chunk.encoded_len();
-                        service.activity.count_key(&key, || sent(bytes));
+                        service.shared.activity.count_key(&key, || sent(bytes));
                         Some((chunk, (rest, Unsent::new(&connection, PayloadKind::Answer, bytes))))
                     })
                 });
@@ -125,7 +133,7 @@ impl Service {
     ) -> Result<PutResponse, Status> {
         check::put(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("put", || request.attributes());
-        let kept = self.activity.keep(&request);
+        let kept = self.shared.activity.keep(&request);
         let unmeasured = self.unmeasured_put(&request);
         let _grant = if unmeasured.is_none() {
             let put = Operation::RequestPut(request.clone());
@@ -133,13 +141,14 @@ impl Service {
         } else {
             None
         };
-        let header = self.identify(caller).await?.header();
-        let proposed =
-            self.propose_for(caller, Command { header, put: Some(request), ..Command::default() });
+        let header = self.shared.identify(caller).await?.header();
+        let proposed = self
+            .shared
+            .propose_for(caller, Command { header, put: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Put);
-        self.complete(&mut response.header);
+        self.shared.complete(&mut response.header);
         if let Some(request) = kept {
-            self.activity.count(&request.key, &request, &response);
+            self.shared.activity.count(&request.key, &request, &response);
         }
         Ok(response)
     }
@@ -151,20 +160,20 @@ impl Service {
     ) -> Result<DeleteRangeResponse, Status> {
         check::delete_range(&request).map_err(error::of_invalid)?;
         let _step = caller.traces.step("delete_range", || request.attributes());
-        let kept = self.activity.keep(&request);
+        let kept = self.shared.activity.keep(&request);
         let _grant = if request.prev_kv {
             let delete = Operation::RequestDeleteRange(request.clone());
             Some(Box::pin(self.reserve_previous(caller, delete)).await?)
         } else {
             None
         };
-        let (header, delete_range) = (self.identify(caller).await?.header(), Some(request));
+        let (header, delete_range) = (self.shared.identify(caller).await?.header(), Some(request));
         let proposed =
-            self.propose_for(caller, Command { header, delete_range, ..Command::default() });
+            self.shared.propose_for(caller, Command { header, delete_range, ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, DeleteRange);
-        self.complete(&mut response.header);
+        self.shared.complete(&mut response.header);
         if let Some(request) = kept {
-            self.activity.count(&request.key, &request, &response);
+            self.shared.activity.count(&request.key, &request, &response);
         }
         Ok(response)
     }
@@ -178,11 +187,12 @@ impl Service {
         if is_nested_deeper(&request, NESTING_MAX) {
             return Err(error::too_many_operations());
         }
-        check::txn(&request, self.options.txn_ops_max).map_err(error::of_invalid)?;
+        check::txn(&request, self.shared.options.txn_ops_max).map_err(error::of_invalid)?;
         let _step = caller.traces.step("txn", || request.attributes());
-        let kept = self.activity.keep(&request);
+        let kept = self.shared.activity.keep(&request);
         let mut response = if state::is_read_only(&request) {
-            let reading = Reading::begin(self.handle.metrics(), self.options.slow_read);
+            let reading =
+                Reading::begin(self.shared.handle.metrics(), self.shared.options.slow_read);
             let answer = Box::pin(self.read_txn(caller, &request)).await;
             reading.end_txn(&request, &answer);
             answer?
@@ -193,19 +203,20 @@ impl Service {
             } else {
                 None
             };
-            let header = self.identify(caller).await?.header();
+            let header = self.shared.identify(caller).await?.header();
             let proposed = self
+                .shared
                 .propose_for(caller, Command { header, txn: Some(request), ..Command::default() });
             match proposed.await? {
-                Outcome::Done if self.ignores_failed_ranges() => {
+                Verdict::Done if self.ignores_failed_ranges() => {
                     return Err(error::unanswered_ranges());
                 }
                 outcome => expect_outcome!(outcome, Txn),
             }
         };
-        self.complete(&mut response.header);
+        self.shared.complete(&mut response.header);
         if let Some(request) = kept {
-            self.activity.count_txn(&request, &response);
+            self.shared.activity.count_txn(&request, &response);
         }
         Ok(response)
     }
@@ -217,18 +228,17 @@ impl Service {
     ) -> Result<CompactionResponse, Status> {
         let _step = caller.traces.step("compact", || request.attributes());
         let (revision, physical) = (Revision(request.revision), request.physical);
-        let proposed =
-            self.propose_for(caller, Command { compaction: Some(request), ..Command::default() });
+        let proposed = self
+            .shared
+            .propose_for(caller, Command { compaction: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Compact);
         if physical {
             self.wait_for_compaction(revision).await?;
         }
-        self.complete(&mut response.header);
+        self.shared.complete(&mut response.header);
         Ok(response)
     }
-}
 
-impl Service {
     /// Reads a single key on the connection's thread, and a range of keys on a thread for blocking
     /// calls.
     async fn read_range(
@@ -237,9 +247,9 @@ impl Service {
         request: &RangeRequest,
     ) -> Result<RangePiece, Status> {
         if !request.serializable {
-            self.linearize().await?;
+            self.shared.linearize().await?;
         }
-        let identity = self.identify(caller).await?;
+        let identity = self.shared.identify(caller).await?;
         let budget = &caller.connection.budget;
         // The other reads are boxed, because they would enlarge the future of every call.
         let (began, answer) = if request.range_end.is_empty() {
@@ -259,7 +269,7 @@ impl Service {
     }
 
     fn timed<T>(&self, began: Instant, answer: Result<T, Status>) -> Result<T, Status> {
-        self.handle.metrics().ranges[usize::from(answer.is_ok())].took(began.elapsed());
+        self.shared.handle.metrics().ranges[usize::from(answer.is_ok())].took(began.elapsed());
         answer
     }
 
@@ -268,7 +278,7 @@ impl Service {
         request: &RangeRequest,
         identity: &Identity,
     ) -> Result<RangeResponse, Status> {
-        self.glance(|state| match permit_range(state, identity, request) {
+        self.shared.glance(|state| match permit_range(state, identity, request) {
             Ok(()) => read::range(state, request),
             Err(refusal) => Ok(Err(refusal)),
         })
@@ -277,7 +287,7 @@ impl Service {
     /// Whether the budget has room for an answer. The connection is charged for it later.
     fn has_room_for(&self, response: &RangeResponse) -> bool {
         let bytes = response.kvs.encoded_len();
-        bytes <= SMALL_BYTES || self.handle.memory().try_take(Purpose::Answer, bytes).is_ok()
+        bytes <= SMALL_BYTES || self.shared.handle.memory().try_take(Purpose::Answer, bytes).is_ok()
     }
 
     /// Reads a key when the budget has room for so many bytes.
@@ -287,7 +297,7 @@ impl Service {
         identity: &Identity,
         bytes: usize,
     ) -> Result<RangeResponse, Status> {
-        let _grant = self.take(Purpose::Answer, bytes).await?;
+        let _grant = self.shared.take(Purpose::Answer, bytes).await?;
         self.read_key(request, identity)
     }
 
@@ -297,7 +307,7 @@ impl Service {
         request: RangeRequest,
         identity: Identity,
     ) -> Result<RangePiece, Status> {
-        let flow = self.queues.flow(caller, identity.user());
+        let flow = self.shared.queues.flow(caller, identity.user());
         let collected = if is_sorted(&request) { Collected::SORTED } else { Collected::RANGE };
         let read = move |state: &Published, allowance: Allowance| match permit_range(
             state, &identity, &request,
@@ -305,16 +315,16 @@ impl Service {
             Ok(()) => RangeRest::begin_within(state, &request, allowance, host::join_parallel),
             Err(refusal) => Ok(Err(refusal)),
         };
-        Ok(self.collect(flow, collected, read).await?.0)
+        Ok(self.shared.collect(flow, collected, read).await?.0)
     }
 
     async fn read_txn(&self, caller: &Caller, request: &TxnRequest) -> Result<TxnResponse, Status> {
         if !state::is_serializable(request) {
-            self.linearize().await?;
+            self.shared.linearize().await?;
         }
-        let (identity, request) = (self.identify(caller).await?, request.clone());
+        let (identity, request) = (self.shared.identify(caller).await?, request.clone());
         let _place = caller.connection.budget.for_a_long_answer().await;
-        let flow = self.queues.flow(caller, identity.user());
+        let flow = self.shared.queues.flow(caller, identity.user());
         let read = move |state: &Published, allowance: Allowance| {
             let permitted = permit::txn(state, identity.caller(), &request)?;
             if let Err(refusal) = permitted.and(identity.check_read(state)) {
@@ -325,22 +335,22 @@ impl Service {
             let answer = read::txn_within(state, &request, allowance)?;
             Ok(answer.map(|answer| (is_final || answer.is_some()).then_some(answer)))
         };
-        let (answer, _) = self.collect(flow, Collected::TRANSACTION, read).await?;
+        let (answer, _) = self.shared.collect(flow, Collected::TRANSACTION, read).await?;
         answer.ok_or_else(error::answer_too_large)
     }
 
     fn ignores_failed_ranges(&self) -> bool {
-        self.handle.peek(|state| writes_despite_ranges(state.level, state.cluster_version))
+        self.shared.handle.peek(|state| writes_despite_ranges(state.level, state.cluster_version))
     }
 
     /// Waits until this member has removed the versions that were compacted.
     async fn wait_for_compaction(&self, revision: Revision) -> Result<(), Status> {
-        let _awaited = self.handle.pace().await_compaction();
-        let mut published = self.handle.watch_published();
+        let _awaited = self.shared.handle.pace().await_compaction();
+        let mut published = self.shared.handle.watch_published();
         let done = published.wait_for(|state| state.snapshot.store().finished >= revision);
         tokio::select! {
             done = done => done.map(|_| ()).map_err(|_| error::stopped()),
-            _ = self.handle.ended() => Err(error::stopped()),
+            _ = self.shared.handle.ended() => Err(error::stopped()),
         }
     }
 
@@ -360,10 +370,10 @@ impl Service {
                 Ok(()) => unsorted.sorted_within(state, allowance),
                 Err(refusal) => Ok(Err(refusal)),
             };
-            (range, sorting) = self.collect(flow, Collected::SORTED, sort).await?;
+            (range, sorting) = self.shared.collect(flow, Collected::SORTED, sort).await?;
             sorting.resize(range.sorted_bytes());
         }
-        let read = self.read_short(flow, move |state, bytes_max| {
+        let read = self.shared.read_short(flow, move |state, bytes_max| {
             if let Some((identity, request)) = &unchecked
                 && let Err(refusal) = permit_range(state, identity, request)
             {
@@ -375,7 +385,7 @@ impl Service {
         let Some(mut chunk) = chunk else { return Ok(None) };
         let is_last = chunk.header.is_some();
         if is_last {
-            self.complete(&mut chunk.header);
+            self.shared.complete(&mut chunk.header);
         }
         let answer = RangeStreamResponse { range_response: Some(chunk) };
         let rest = Chunks { range, flow, unchecked: None, sorting };

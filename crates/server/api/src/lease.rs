@@ -24,7 +24,7 @@ use crate::ends::StreamEnd;
 use crate::error;
 use crate::identify::Identity;
 use crate::monitor::{Monitor, note_broken};
-use crate::service::{Service, expect_outcome};
+use crate::shared::{Shared, expect_outcome};
 
 /// The TTL that `LeaseTimeToLive` reports for a lease that does not exist. A keep-alive reports 0.
 const NO_TTL: i64 = -1;
@@ -34,7 +34,14 @@ const NO_TTL: i64 = -1;
 /// repeats a request every 500 ms until it is answered, unless flow control holds it back.
 const RENEWALS_MAX: usize = 128;
 
-impl Service {
+/// The handlers of the calls.
+#[derive(Clone)]
+pub(crate) struct Lease {
+    pub(crate) shared: Shared,
+    pub(crate) renewable: Renewable,
+}
+
+impl Lease {
     pub(crate) async fn lease_grant(
         &self,
         caller: &Caller,
@@ -46,8 +53,9 @@ impl Service {
         }
         let _step = caller.traces.step("lease_grant", || request.attributes());
         let command = Command { lease_grant: Some(request), ..Command::default() };
-        let mut response = expect_outcome!(self.propose_for(caller, command).await?, LeaseGrant);
-        self.complete(&mut response.header);
+        let mut response =
+            expect_outcome!(self.shared.propose_for(caller, command).await?, LeaseGrant);
+        self.shared.complete(&mut response.header);
         Ok(response)
     }
 
@@ -57,15 +65,15 @@ impl Service {
         request: LeaseRevokeRequest,
     ) -> Result<LeaseRevokeResponse, Status> {
         let _step = caller.traces.step("lease_revoke", || LeaseId(request.id).attributes());
-        let header = self.identify(caller).await?.header();
+        let header = self.shared.identify(caller).await?.header();
         let command = Command { header, lease_revoke: Some(request), ..Command::default() };
-        let outcome = if self.handle.config().urgent_revocations {
-            self.propose(command).await?
+        let outcome = if self.shared.handle.config().urgent_revocations {
+            self.shared.propose(command).await?
         } else {
-            self.propose_for(caller, command).await?
+            self.shared.propose_for(caller, command).await?
         };
         let mut response = expect_outcome!(outcome, LeaseRevoke);
-        self.complete(&mut response.header);
+        self.shared.complete(&mut response.header);
         Ok(response)
     }
 
@@ -74,7 +82,7 @@ impl Service {
         caller: &Caller,
         requests: Messages<LeaseKeepAliveRequest>,
     ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
-        let (end, monitor) = (self.ends.of(caller), Arc::clone(&self.monitor));
+        let (end, monitor) = (self.shared.ends.of(caller), Arc::clone(&self.shared.monitor));
         let asked = KeepAlives { end, requests, monitor };
         let asked = stream::try_unfold(asked, |mut asked| async move {
             Ok(asked.next().await?.map(|id| (id, asked)))
@@ -101,12 +109,13 @@ impl Service {
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, Status> {
         let LeaseTimeToLiveRequest { id, keys } = request;
-        let identity = self.identify(caller).await?;
+        let identity = self.shared.identify(caller).await?;
         let keys = if keys { LeaseKeys::Named } else { LeaseKeys::Omitted };
-        let found = self.handle.time_to_live(LeaseId(id), keys).await.map_err(error::of_host)?;
+        let found =
+            self.shared.handle.time_to_live(LeaseId(id), keys).await.map_err(error::of_host)?;
         let mut response = LeaseTimeToLiveResponse { id, ttl: NO_TTL, ..Default::default() };
         if let Some(found) = found {
-            let auth = &self.handle.published().auth;
+            let auth = &self.shared.handle.published().auth;
             // The keys are checked that the leader has named, because this member may not know yet
             // that they are attached.
             let readable = found
@@ -118,7 +127,7 @@ impl Service {
             response.granted_ttl = found.ttl_s;
             response.keys = found.keys;
         }
-        response.header = Some(self.header());
+        response.header = Some(self.shared.header());
         Ok(response)
     }
 
@@ -127,11 +136,11 @@ impl Service {
         caller: &Caller,
         _: LeaseLeasesRequest,
     ) -> Result<LeaseLeasesResponse, Status> {
-        let identity = self.identify(caller).await?;
-        let mut ids = self.handle.leases().await.map_err(error::of_host)?;
+        let identity = self.shared.identify(caller).await?;
+        let mut ids = self.shared.handle.leases().await.map_err(error::of_host)?;
         // Only administrators can access the keys of all leases without a look at them.
-        if self.handle.published().auth.check_root(identity.user()).is_err() {
-            let flow = self.queues.flow(caller, identity.user());
+        if self.shared.handle.published().auth.check_root(identity.user()).is_err() {
+            let flow = self.shared.queues.flow(caller, identity.user());
             let permitted = move |state: &Published| {
                 for id in &ids {
                     let checked = permit::lease(state, identity.caller(), Access::Read, *id)?;
@@ -141,17 +150,15 @@ impl Service {
                 }
                 Ok(Ok(ids))
             };
-            ids = self.read_for(flow, permitted).await?;
+            ids = self.shared.read_for(flow, permitted).await?;
         }
         let leases = ids.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
-        Ok(LeaseLeasesResponse { header: Some(self.header()), leases })
+        Ok(LeaseLeasesResponse { header: Some(self.shared.header()), leases })
     }
-}
 
-impl Service {
     /// Refuses a new lease while leases fill their share of the budget.
     fn require_memory_for_lease(&self) -> Result<(), Status> {
-        let memory = self.handle.memory();
+        let memory = self.shared.handle.memory();
         let bytes_max = memory.lease_bytes_max();
         if memory.used(Purpose::Lease) < bytes_max {
             return Ok(());
@@ -166,7 +173,7 @@ impl Service {
     /// An id for a new lease. It is unique in the cluster like the id of a request, and positive.
     fn fresh_lease_id(&self) -> i64 {
         loop {
-            let id = (self.handle.draw_id() & i64::MAX.unsigned_abs()).cast_signed();
+            let id = (self.shared.handle.draw_id() & i64::MAX.unsigned_abs()).cast_signed();
             if id != 0 {
                 return id;
             }
@@ -194,29 +201,27 @@ impl KeepAlives {
     }
 }
 
-impl Service {
+impl Lease {
     async fn kept_alive(
         &self,
         caller: &Caller,
         id: LeaseId,
     ) -> Result<LeaseKeepAliveResponse, Status> {
         let _step = caller.traces.step("lease_renew", || id.attributes());
-        let identity = self.require_user(caller).await?;
+        let identity = self.shared.require_user(caller).await?;
         self.require_renewable(identity, id).await?;
         // The header is made before the renewal. So its revision is not later than a deletion that
         // the client may have missed.
-        let header = Some(self.header());
-        let renewed = self.handle.keep_alive(id).await;
+        let header = Some(self.shared.header());
+        let renewed = self.shared.handle.keep_alive(id).await;
         // A TTL of 0 means that there is no such lease.
         let ttl = renewed.map_err(error::of_host)?.unwrap_or(0);
         Ok(LeaseKeepAliveResponse { header, id: id.0, ttl })
     }
-}
 
-impl Service {
     /// Refuses a user that cannot write all keys of a lease.
     async fn require_renewable(&self, identity: Identity, id: LeaseId) -> Result<(), Status> {
-        let published = self.handle.published();
+        let published = self.shared.handle.published();
         let is_administrator = published.auth.check_root(identity.user()).is_ok();
         if is_administrator || self.renewable.has(&published, &identity, id) {
             return Ok(());
@@ -225,7 +230,7 @@ impl Service {
         let user = identity.user().into();
         let check =
             move |state: &Published| permit::lease(state, identity.caller(), Access::Write, id);
-        self.renewable.add(id, user, self.read(check).await?);
+        self.renewable.add(id, user, self.shared.read(check).await?);
         Ok(())
     }
 }

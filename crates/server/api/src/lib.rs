@@ -28,12 +28,14 @@
 //!
 //! # Where to start
 //!
-//! [`Api`], then `calls.rs` and `kv.rs`. The error texts are in `error.rs`.
+//! [`Api`], then `calls.rs` and `kv.rs`. Each service has its own type, and `shared.rs` has what
+//! all of them use. The error texts are in `error.rs`.
 
 mod activity;
 mod attributes;
 mod calls;
 mod cluster;
+mod compat;
 mod downgrade;
 mod ends;
 mod error;
@@ -45,19 +47,20 @@ mod inspect;
 mod kv;
 mod lease;
 mod limits;
-mod locks;
+mod logins;
 mod long_range;
 mod maintenance;
 mod member;
 mod metrics_page;
 mod migrate;
 mod monitor;
+mod passwords;
 mod peer_pages;
+mod policy;
 mod queues;
 mod raft_status;
 mod repair;
-pub mod secrets;
-mod service;
+mod shared;
 mod slow;
 mod snapshot;
 mod tenants;
@@ -69,9 +72,9 @@ mod watch;
 mod write_answers;
 
 pub use calls::{Permission, needed};
-pub use identify::Logins;
+pub use logins::Logins;
 pub use member::Api;
 pub use metrics_page::{Feature, ProgramInfo};
 pub use proto::ETCD_VERSION as VERSION;
-pub use service::Options;
+pub use shared::Options;
 pub use urls::{self, ids};

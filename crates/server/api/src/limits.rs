@@ -1,57 +1,48 @@
-//! Limits for tenants: the actions of `Maintenance.Downgrade` that list and change them, and the
-//! checks of users. The state machine enforces the quotas of prefixes.
+//! `etcdd.limits.v1.Limits`: lists and changes the limits for tenants.
 
-use proto::limits::{LIMITS_MAX, LimitAction, LimitChange, NAME_BYTES_MAX};
+use proto::limits::{LIMITS_MAX, LimitChange, NAME_BYTES_MAX};
+use proto::limitspb::{ChangeRequest, LimitsResponse, ListRequest};
 use services::Caller;
 use state::{Command, Refusal};
-use tokio::time::Instant;
 use tonic::Status;
 
 use crate::error;
-use crate::service::Service;
-use crate::tenants::WatcherPlace;
+use crate::shared::Shared;
 
-impl Service {
-    /// Whether any user has limits.
-    pub(crate) fn has_user_limits(&self) -> bool {
-        self.handle.peek(|state| state.limits().has_user_limits())
+/// The handlers of the calls.
+pub(crate) struct Limits {
+    pub(crate) shared: Shared,
+}
+
+impl Limits {
+    pub(crate) async fn limits_list(
+        &self,
+        _: &Caller,
+        _: ListRequest,
+    ) -> Result<LimitsResponse, Status> {
+        self.shared.linearize().await?;
+        Ok(self.listed())
     }
 
-    /// Counts a call of a user, and refuses it if the user is at its limit of requests.
-    pub(crate) fn check_rate(&self, user: &str) -> Result<(), Status> {
-        let limit = self.handle.peek(|state| state.limits().user(user)?.requests_per_second);
-        limit.map_or(Ok(()), |per_second| self.tenants.admit(user, per_second, Instant::now()))
-    }
-
-    /// Counts a new watcher of a user, and refuses it if the user is at its limit of watchers.
-    pub(crate) fn count_watcher(&self, user: &str) -> Result<WatcherPlace, Status> {
-        if user.is_empty() {
-            return Ok(WatcherPlace::default());
-        }
-        let limit = self.handle.peek(|state| state.limits().user(user)?.watchers_max);
-        self.tenants.add_watcher(user, limit)
-    }
-
-    /// Carries out an action, and returns the encoded list of all limits.
-    pub(crate) async fn limit_action(
+    pub(crate) async fn limits_change(
         &self,
         caller: &Caller,
-        action: LimitAction,
-        argument: &str,
-    ) -> Result<String, Status> {
-        match action {
-            LimitAction::List => self.linearize().await?,
-            LimitAction::Change => self.change_limits(caller, argument).await?,
-            _ => return Err(error::unknown_action()),
-        }
-        let limits = self.handle.published().limits().list();
-        self.tenants.retain(&limits);
-        Ok(limits.to_answer())
+        request: ChangeRequest,
+    ) -> Result<LimitsResponse, Status> {
+        let change = request.limit_change.ok_or_else(error::wrong_limit_argument)?;
+        self.change(caller, change).await?;
+        Ok(self.listed())
     }
 
-    async fn change_limits(&self, caller: &Caller, argument: &str) -> Result<(), Status> {
-        let mut change =
-            LimitChange::from_argument(argument).ok_or_else(error::wrong_limit_argument)?;
+    fn listed(&self) -> LimitsResponse {
+        let limits = self.shared.handle.published().limits().list();
+        self.shared.tenants.retain(&limits);
+        let mut response = LimitsResponse::default();
+        (response.header, response.limits) = (Some(self.shared.header()), Some(limits));
+        response
+    }
+
+    async fn change(&self, caller: &Caller, mut change: LimitChange) -> Result<(), Status> {
         if !change.is_valid() {
             return Err(Status::invalid_argument(format!(
                 "etcdd: a prefix can have up to {NAME_BYTES_MAX} bytes, and the name of a user 1 \
@@ -59,18 +50,18 @@ impl Service {
             )));
         }
         if let LimitChange::SetQuota(quota) = change {
-            let flow = self.queues.flow(caller, "");
-            let counted = self.read_for(flow, move |state| {
+            let flow = self.shared.queues.flow(caller, "");
+            let counted = self.shared.read_for(flow, move |state| {
                 state.limits().counted(&state.snapshot.reader(), &quota).map(Ok)
             });
             change = LimitChange::SetQuota(counted.await?);
         }
-        let header = self.identify(caller).await?.header();
+        let header = self.shared.identify(caller).await?.header();
         let command = Command { header, ..state::change_limits(&change) };
-        if let Some(why) = self.handle.peek(|state| state.forbids(&command)) {
+        if let Some(why) = self.shared.handle.peek(|state| state.forbids(&command)) {
             return Err(error::forbidden(why));
         }
-        self.handle.propose(command).await.map(drop).map_err(|why| match why {
+        self.shared.handle.execute(command).await.map(drop).map_err(|why| match why {
             host::Error::NotCapable => error::limits_need_upgrade(),
             // The usual status of this refusal would tell the client that this member is too old.
             host::Error::Refused(Refusal::Unsupported) => error::changed_meanwhile(),
@@ -78,7 +69,7 @@ impl Service {
             host::Error::Refused(Refusal::KeyLength) => Status::failed_precondition(format!(
                 "etcdd: a cluster can have up to {LIMITS_MAX} quotas, and as many limits of users"
             )),
-            why => error::of_write(&self.handle, why),
+            why => error::of_write(&self.shared.handle, why),
         })
     }
 }

@@ -17,7 +17,7 @@ use tonic::Status;
 use tracing::warn;
 
 use crate::error;
-use crate::service::Service;
+use crate::kv::Kv;
 
 /// What a view is charged. It keeps indexes of files in memory that the engine has replaced.
 const VIEW_BYTES: usize = 256 << 10;
@@ -40,7 +40,7 @@ pub(crate) fn sent_by<T: Send + 'static>(
     messages.map(Ok).chain(failure).boxed()
 }
 
-impl Service {
+impl Kv {
     /// Answers a range.
     pub(crate) async fn send_range(
         &self,
@@ -50,15 +50,19 @@ impl Service {
         let (first, rest) = self.begin_range(caller, &request).await?;
         let Some(rest) = rest else { return Ok(first.into()) };
         let flow = Box::pin(self.flow_of(caller)).await;
-        let view = self.handle.memory().charge(Purpose::View, VIEW_BYTES);
+        let view = self.shared.handle.memory().charge(Purpose::View, VIEW_BYTES);
         let (sender, pieces) = mpsc::channel(1);
         let bytes = rest.bytes();
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
         // A body is not polled while its client does not read. The view must be released then too.
         let task = tokio::spawn(async move {
             let _view = view;
-            let sent =
-                service.handle.with_view(service.send_rest(flow, rest, &sender, &connection));
+            let sent = service.shared.handle.with_view(service.send_rest(
+                flow,
+                rest,
+                &sender,
+                &connection,
+            ));
             sent.await.unwrap_or_else(|| Err(error::stopped())).inspect_err(|status| {
                 warn!("error" = status.message(), "failed to send range to client");
             })
@@ -68,7 +72,9 @@ impl Service {
 
     /// The flow of a caller whose permission was checked. Its token may have expired since.
     async fn flow_of(&self, caller: &Caller) -> Flow {
-        self.queues.flow(caller, self.identify(caller).await.unwrap_or_default().user())
+        self.shared
+            .queues
+            .flow(caller, self.shared.identify(caller).await.unwrap_or_default().user())
     }
 
     async fn send_rest(
@@ -84,11 +90,12 @@ impl Service {
                 .await
                 .map_err(|_| Status::deadline_exceeded("the client has stopped reading the range"))?
                 .map_err(|_| Status::cancelled("context canceled"))?;
-            let turn = self.long_turn(flow).await?;
+            let turn = self.shared.long_turn(flow).await?;
             let bytes = PIECE_BYTES.min(rest.bytes());
-            let (turn, _grant) = self.with_memory(flow, turn, Purpose::Answer, bytes).await?;
+            let (turn, _grant) =
+                self.shared.with_memory(flow, turn, Purpose::Answer, bytes).await?;
             let piece;
-            let read = self.handle.read_on(move || {
+            let read = self.shared.handle.read_on(move || {
                 let _turn = turn;
                 rest.read(PIECE_BYTES)
             });

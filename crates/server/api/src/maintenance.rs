@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use go::{format_duration, format_size};
 use host::Defragmented;
+use proto::ETCD_VERSION as VERSION;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
@@ -18,21 +19,26 @@ use tonic::Status;
 use tracing::{info, warn};
 use units::{NodeId, Revision};
 
-use crate::service::{Service, expect_outcome};
-use crate::{VERSION, error};
+use crate::error;
+use crate::shared::{Shared, expect_outcome};
 
-impl Service {
+/// The handlers of the calls.
+pub(crate) struct Maintenance {
+    pub(crate) shared: Shared,
+}
+
+impl Maintenance {
     pub(crate) async fn alarm(
         &self,
         caller: &Caller,
         request: AlarmRequest,
     ) -> Result<AlarmResponse, Status> {
         if request.action != i32::from(AlarmAction::Get) {
-            self.require_root(caller).await?;
+            self.shared.require_root(caller).await?;
         }
         let command = Command { alarm: Some(request), ..Command::default() };
-        let mut response = expect_outcome!(self.propose(command).await?, Alarm);
-        self.complete(&mut response.header);
+        let mut response = expect_outcome!(self.shared.propose(command).await?, Alarm);
+        self.shared.complete(&mut response.header);
         Ok(response)
     }
 
@@ -43,14 +49,14 @@ impl Service {
     ) -> Result<StatusResponse, Status> {
         // The published state is read first, so that the applied index is not above the committed
         // one.
-        let published = self.handle.published();
-        let status = self.handle.status().await.map_err(error::of_host)?.consensus;
+        let published = self.shared.handle.published();
+        let status = self.shared.handle.status().await.map_err(error::of_host)?.consensus;
         let (size, in_use) = self.sizes(&published);
         let mut errors = errors(status.leader, &published);
-        errors.extend(published.out_of_service_notice(self.handle.identity().node));
-        errors.extend(self.handle.journal_fault().map(|fault| fault.to_string()));
+        errors.extend(published.out_of_service_notice(self.shared.handle.identity().node));
+        errors.extend(self.shared.handle.journal_fault().map(|fault| fault.to_string()));
         Ok(StatusResponse {
-            header: Some(self.header()),
+            header: Some(self.shared.header()),
             version: VERSION.to_owned(),
             db_size: bytes(size),
             leader: status.leader.map_or(0, |leader| leader.0),
@@ -59,11 +65,11 @@ impl Service {
             raft_applied_index: published.applied.index.0,
             errors,
             db_size_in_use: bytes(in_use),
-            is_learner: self.is_learner(),
+            is_learner: self.shared.is_learner(),
             storage_version: published
                 .cluster_version
                 .map_or_else(String::new, |version| version.to_string()),
-            db_size_quota: self.options.quota.bytes_max.map_or(0, bytes),
+            db_size_quota: self.shared.options.quota.bytes_max.map_or(0, bytes),
             downgrade_info: Some(DowngradeInfo {
                 enabled: published.downgrade.is_some(),
                 target_version: published.downgrade.map(|to| to.to_string()).unwrap_or_default(),
@@ -78,7 +84,7 @@ impl Service {
     ) -> Result<DefragmentResponse, Status> {
         info!("starting defragment");
         let began = Instant::now();
-        let (former_size, former_in_use) = self.sizes(&self.handle.published());
+        let (former_size, former_in_use) = self.sizes(&self.shared.handle.published());
         info!(
             "current-db-size-bytes" = former_size,
             "current-db-size" = format_size(former_size),
@@ -86,7 +92,7 @@ impl Service {
             "current-db-size-in-use" = format_size(former_in_use),
             "defragmenting"
         );
-        match self.handle.defragment().await {
+        match self.shared.handle.defragment().await {
             Ok(Defragmented::Done) => Ok(()),
             Ok(Defragmented::DiskFull) => Err(Status::unknown(
                 "failed to defragment: the disk has no room for new copies of the engine's files",
@@ -94,7 +100,7 @@ impl Service {
             Err(error) => Err(error::of_host(error)),
         }
         .inspect_err(|status| warn!("error" = status.message(), "failed to defragment"))?;
-        let (size, in_use) = self.sizes(&self.handle.published());
+        let (size, in_use) = self.sizes(&self.shared.handle.published());
         info!(
             "current-db-size-bytes-diff" = bytes(size) - bytes(former_size),
             "current-db-size-bytes" = size,
@@ -114,25 +120,25 @@ impl Service {
         let in_use = published.size();
         // The engine's files may not contain the newest writes yet. Tools subtract the size in use
         // from the size of the files, so the latter must not be smaller.
-        (self.handle.engine_stats().disk_bytes.max(in_use), in_use)
+        (self.shared.handle.engine_stats().disk_bytes.max(in_use), in_use)
     }
 
     async fn hash_turn(&self) -> Result<OwnedSemaphorePermit, Status> {
-        Arc::clone(&self.queues.hashes).acquire_owned().await.map_err(|_| error::stopped())
+        Arc::clone(&self.shared.queues.hashes).acquire_owned().await.map_err(|_| error::stopped())
     }
 
     pub(crate) async fn hash(&self, _: &Caller, _: HashRequest) -> Result<HashResponse, Status> {
-        let (turn, pace) = (self.hash_turn().await?, Arc::clone(self.handle.pace()));
+        let (turn, pace) = (self.hash_turn().await?, Arc::clone(self.shared.handle.pace()));
         let began = Instant::now();
-        let hashed = self.read(move |published| {
+        let hashed = self.shared.read(move |published| {
             let _turn = turn;
             let revision = published.snapshot.revision().0;
             Ok(read::hash_all(&pace.awaited_state(published))?.map(|hash| (hash, revision)))
         });
         // The hash does not cover revisions that are published meanwhile.
         let (hash, revision) = hashed.await?;
-        self.handle.metrics().hash.took(began.elapsed());
-        let header = ResponseHeader { revision, ..self.header_without_revision() };
+        self.shared.handle.metrics().hash.took(began.elapsed());
+        let header = ResponseHeader { revision, ..self.shared.header_without_revision() };
         Ok(HashResponse { header: Some(header), hash })
     }
 
@@ -142,8 +148,8 @@ impl Service {
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
         let revision = Revision(request.revision);
-        let this = self.handle.identity().node;
-        let (turn, handle) = (self.hash_turn().await?, self.handle.clone());
+        let this = self.shared.handle.identity().node;
+        let (turn, handle) = (self.hash_turn().await?, self.shared.handle.clone());
         // The read continues if the call is cancelled, so a task keeps its turn.
         let hashed = tokio::spawn(async move {
             let _turn = turn;
@@ -152,7 +158,7 @@ impl Service {
         let hashed = hashed.await.map_err(|_| error::stopped())?.map_err(error::of_read)?;
         let revision = hashed.newest.0;
         Ok(HashKvResponse {
-            header: Some(ResponseHeader { revision, ..self.header_without_revision() }),
+            header: Some(ResponseHeader { revision, ..self.shared.header_without_revision() }),
             hash: hashed.hash,
             compact_revision: hashed.compacted.0,
             hash_revision: hashed.revision.0,
@@ -164,12 +170,12 @@ impl Service {
         _: &Caller,
         request: MoveLeaderRequest,
     ) -> Result<MoveLeaderResponse, Status> {
-        if self.leader() != Some(self.handle.identity().node) {
+        if self.shared.leader() != Some(self.shared.handle.identity().node) {
             return Err(error::not_leader());
         }
         let target = Some(request.target_id).filter(|id| *id != 0).map(NodeId);
         let target = target.ok_or_else(error::bad_leader_transferee)?;
-        self.handle.transfer(target).await.map_err(error::of_transfer)?;
+        self.shared.handle.transfer(target).await.map_err(error::of_transfer)?;
         Ok(MoveLeaderResponse::default())
     }
 }

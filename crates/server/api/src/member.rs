@@ -10,20 +10,40 @@ use port::Hooks;
 use proto::Method;
 use serde_json::Value;
 use services::{Caller, Connection, Services};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 
-use crate::calls::{Origin, Table};
-use crate::identify::Logins;
-use crate::metrics_page::{ProgramInfo, metrics_text};
+use crate::calls::{Origin, Table, need};
+use crate::cluster::Cluster;
+use crate::compat::Actions;
+use crate::downgrade::Downgrades;
+use crate::health::Health;
+use crate::inspect::Inspect;
+use crate::kv::Kv;
+use crate::lease::{Lease, Renewable};
+use crate::limits::Limits;
+use crate::logins::Logins;
+use crate::maintenance::Maintenance;
+use crate::metrics_page::{Pages, ProgramInfo, metrics_text};
+use crate::migrate::Migrate;
 use crate::raft_status::raft_status;
-use crate::service::{Options, Service};
+use crate::repair::Repair;
+use crate::shared::{Options, Shared};
+use crate::snapshot::{DOWNLOADS_MAX, Snapshots};
+use crate::upgrade::Upgrade;
+use crate::users::Users;
 use crate::v2::MemberStore;
-use crate::{activity, http};
+use crate::watch::Watch;
+use crate::{activity, gate, http};
 
 /// The API of a member. Cheap to clone.
 #[derive(Clone)]
-pub struct Api(Service);
+pub struct Api {
+    pages: Pages,
+    renewable: Renewable,
+    downloads: Arc<Semaphore>,
+    locks: Services,
+}
 
 impl Api {
     /// The API of this member. All streams end when `stopping` becomes true, because they would not
@@ -35,20 +55,30 @@ impl Api {
         logins: Logins,
         stopping: watch::Receiver<bool>,
     ) -> Self {
-        Self(Service::new(handle, options, logins, stopping))
+        let shared = Shared::new(handle, options, logins, stopping);
+        let (facts, more_metrics, renewable, locks) = Default::default();
+        let pages = Pages { shared, hides_tenants: false, wait: None, facts, more_metrics };
+        Self { pages, renewable, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)), locks }
     }
 
     /// The same API, whose metrics show these facts.
     #[must_use]
-    pub fn with_facts(self, facts: ProgramInfo) -> Self {
-        let Self(service) = self;
-        Self(Service { facts: Arc::new(facts), ..service })
+    pub fn with_facts(mut self, facts: ProgramInfo) -> Self {
+        self.pages.facts = Arc::new(facts);
+        self
+    }
+
+    /// The same API, whose failed health checks say what the member waits for before it serves.
+    #[must_use]
+    pub fn with_wait(mut self, wait: watch::Receiver<Option<String>>) -> Self {
+        self.pages.wait = Some(wait);
+        self
     }
 
     /// The same API, whose metrics also show what this function adds.
     #[must_use]
     pub fn with_metrics(mut self, show: impl Fn(&mut Page) + Send + Sync + 'static) -> Self {
-        Arc::make_mut(&mut self.0.more_metrics).push(Arc::new(show));
+        Arc::make_mut(&mut self.pages.more_metrics).push(Arc::new(show));
         self
     }
 
@@ -56,14 +86,14 @@ impl Api {
     /// ready. Services, hooks and pages that were made before keep refusing.
     #[must_use]
     pub fn with_serving_learner(mut self) -> Self {
-        self.0.learner_serves = true;
+        self.pages.shared.learner_serves = true;
         self
     }
 
     /// The same API, whose metrics name no users and no prefixes.
     #[must_use]
     pub fn without_tenant_metrics(mut self) -> Self {
-        self.0.hides_tenants = true;
+        self.pages.hides_tenants = true;
         self
     }
 
@@ -71,7 +101,7 @@ impl Api {
     /// Without this, their calls are not supported.
     #[must_use]
     pub fn with_locks(mut self, over: impl FnOnce(Services) -> Services) -> Self {
-        self.0.locks = Arc::new(over(self.table(Origin::Locks)));
+        self.locks = over(self.table(Origin::Locks));
         self
     }
 
@@ -85,48 +115,69 @@ impl Api {
     /// called on a runtime.
     #[must_use]
     pub fn v2_store(&self) -> Arc<dyn services::v2::Store> {
-        Arc::new(MemberStore::new(self.0.clone()))
+        Arc::new(MemberStore::new(self.pages.shared.clone()))
     }
 
     /// The hooks for the member's front ends. They count the traffic of clients for `etcdctl top`.
     #[must_use]
     pub fn hooks(&self) -> Arc<dyn Hooks> {
-        Arc::new(self.0.clone())
+        Arc::new(self.pages.shared.clone())
     }
 
     /// The pages for clients: the version, the health checks and the metrics.
     pub fn pages(&self) -> Router {
-        http::pages(self.0.clone())
+        http::client_pages(self.pages.clone())
     }
 
     /// The pages for monitoring: the health checks and the metrics.
     pub fn checks(&self) -> Router {
-        http::check_pages(self.0.clone())
+        http::check_pages(self.pages.clone())
     }
 
     /// The pages for other members. The transport's own services are separate.
     pub fn peers(&self) -> Router {
-        http::peer_pages(self.0.clone())
+        http::peer_pages(self.pages.shared.clone())
     }
 
     /// The text of the page `/metrics`.
     pub async fn metrics_text(&self) -> String {
-        metrics_text(&self.0).await
+        metrics_text(&self.pages).await
     }
 
     /// The value of `raft.status` in `/debug/vars`. It is `null` if the node does not answer.
     pub async fn raft_status(&self) -> Value {
-        raft_status(&self.0).await.unwrap_or_default()
+        raft_status(&self.pages.shared).await.unwrap_or_default()
     }
 
     fn table(&self, origin: Origin) -> Services {
-        Services::with_upgrade_of(Arc::new(Table { service: self.0.clone(), origin }))
+        let shared = || self.pages.shared.clone();
+        Services::all_of(Arc::new(Table {
+            origin,
+            shared: shared(),
+            actions: Actions {
+                downgrades: Downgrades { shared: shared() },
+                limits: Limits { shared: shared() },
+                migrate: Migrate { shared: shared() },
+            },
+            cluster: Cluster { shared: shared() },
+            health: Health { shared: shared() },
+            inspect: Inspect { shared: shared() },
+            kv: Kv { shared: shared() },
+            lease: Lease { shared: shared(), renewable: self.renewable.clone() },
+            locks: self.locks.clone(),
+            maintenance: Maintenance { shared: shared() },
+            repair: Repair { shared: shared() },
+            snapshots: Snapshots { shared: shared(), downloads: Arc::clone(&self.downloads) },
+            upgrade: Upgrade { shared: shared() },
+            users: Users { shared: shared() },
+            watch: Watch { shared: shared() },
+        }))
     }
 }
 
-impl Hooks for Service {
+impl Hooks for Shared {
     fn precheck(&self, method: Method, caller: &Caller, headers: &HeaderMap) -> Result<(), Status> {
-        self.gate(method, caller, headers)
+        gate::admit(method, headers, self.obstacle(need(method, caller)))
     }
 
     fn received(&self, connection: &Connection, bytes: usize) {

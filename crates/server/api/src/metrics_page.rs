@@ -1,6 +1,7 @@
 //! The page `/metrics`.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -9,14 +10,32 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use metrics::{Page, add_process};
 use port::failure;
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use crate::error;
-use crate::service::Service;
+use crate::monitor::Monitor;
+use crate::shared::Shared;
 
 /// The content type of Prometheus' text format, as etcd sends it.
 const FORMAT: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
+
+/// The state of the pages for clients and for monitoring. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Pages {
+    pub(crate) shared: Shared,
+    /// Whether the metrics leave out users and prefixes.
+    pub(crate) hides_tenants: bool,
+    /// What the member waits for before it serves clients.
+    pub(crate) wait: Option<watch::Receiver<Option<String>>>,
+    pub(crate) facts: Arc<ProgramInfo>,
+    /// The figures of front ends, and others that the member does not know.
+    pub(crate) more_metrics: Arc<Vec<ShowMetrics>>,
+}
+
+/// Adds figures to the page of metrics.
+type ShowMetrics = Arc<dyn Fn(&mut Page) + Send + Sync>;
 
 /// Facts about the program that the page shows.
 #[derive(Clone, Debug, Default)]
@@ -54,18 +73,19 @@ impl ProgramInfo {
 }
 
 /// A request for the page that is being answered.
-struct Scrape<'a>(&'a Service);
+struct Scrape<'a>(&'a Monitor);
 
 impl Drop for Scrape<'_> {
     fn drop(&mut self) {
-        self.0.monitor.scraping.add(-1);
+        self.0.scraping.add(-1);
     }
 }
 
 /// All metrics of the member, the API and the process.
-pub(crate) async fn metrics_text(service: &Service) -> String {
+pub(crate) async fn metrics_text(pages: &Pages) -> String {
+    let service = &pages.shared;
     service.monitor.scraping.add(1);
-    let scrape = Scrape(service);
+    let scrape = Scrape(&service.monitor);
     let mut page = Page::default();
     service.handle.show(&mut page).await;
     for (reason, count) in service.handle.metrics().promotions_failed() {
@@ -73,22 +93,22 @@ pub(crate) async fn metrics_text(service: &Service) -> String {
         let labels = [("Reason", reason.message())];
         page.add("etcd_server_learner_promote_failures", &labels, count);
     }
-    service.more_metrics.iter().for_each(|show| show(&mut page));
+    pages.more_metrics.iter().for_each(|show| show(&mut page));
     service.monitor.show(&mut page);
     let limits = service.handle.published().limits().list();
-    match service.hides_tenants {
+    match pages.hides_tenants {
         true => service.tenants.show_totals(&limits, &mut page),
         false => service.tenants.show(&limits, &mut page),
     }
-    service.facts.show(&mut page);
+    pages.facts.show(&mut page);
     add_process(&mut page);
     drop(scrape);
     service.monitor.scrapes.add(1);
     page.finish()
 }
 
-pub(crate) async fn metrics(State(service): State<Service>, headers: HeaderMap) -> Response {
-    let text = metrics_text(&service).await;
+pub(crate) async fn metrics(State(pages): State<Pages>, headers: HeaderMap) -> Response {
+    let text = metrics_text(&pages).await;
     let format = [(header::CONTENT_TYPE, FORMAT)];
     if !prefers_gzip(&headers) {
         return (format, text).into_response();

@@ -1,9 +1,9 @@
-//! The actions of `Maintenance.Downgrade` for a move between etcd and etcdd.
+//! `etcdd.migrate.v1.Migrate`: the move of a cluster between etcd and etcdd.
 
-use proto::MigrationAction;
-use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
-use proto::limits::LimitAction;
-use serde_json::{Value, json};
+use proto::migratepb::{
+    FinishRequest, FinishResponse, HashRequest, HashResponse, MemberProgram, ReopenRequest,
+    ReopenResponse, StatusRequest, StatusResponse,
+};
 use services::Caller;
 use state::open::ClusterTransition;
 use state::{Refusal, Version};
@@ -14,81 +14,85 @@ use units::{NodeId, Revision};
 
 use crate::downgrade::major_and_minor;
 use crate::error;
-use crate::service::Service;
+use crate::shared::Shared;
 
-impl Service {
-    /// Refuses the actions that a learner does not answer. The gate admits all of them, because it
-    /// has not read the request. As in etcd, this comes before the check of the caller.
-    pub(crate) fn refuse_change_on_learner(
+/// The handlers of the calls.
+pub(crate) struct Migrate {
+    pub(crate) shared: Shared,
+}
+
+impl Migrate {
+    pub(crate) async fn migrate_status(
         &self,
-        request: &DowngradeRequest,
-    ) -> Result<(), Status> {
-        let only_reads =
-            MigrationAction::of(request.action).is_some_and(MigrationAction::only_reads);
-        if only_reads { Ok(()) } else { self.refuse_learner() }
+        _: &Caller,
+        _: StatusRequest,
+    ) -> Result<StatusResponse, Status> {
+        // Operators also ask when the cluster has no quorum. They then get what this member knows.
+        let linearized =
+            timeout(self.shared.options.election_timeout, self.shared.linearize()).await;
+        if !matches!(linearized, Ok(Ok(()))) {
+            debug!("the status of the migration may be out of date");
+        }
+        let programs = self.shared.handle.programs().await.into_iter();
+        let mut response = StatusResponse::default();
+        response.members = programs.map(|(id, name)| MemberProgram::named(id.0, &name)).collect();
+        response.open_for = self.shared.policy().admitted_etcd.map(short);
+        response.header = Some(self.shared.header());
+        Ok(response)
     }
 
-    pub(crate) async fn downgrade_or_migrate(
+    pub(crate) async fn migrate_hash(
         &self,
-        caller: &Caller,
-        request: DowngradeRequest,
-    ) -> Result<DowngradeResponse, Status> {
-        let version = match MigrationAction::of(request.action) {
-            None => match LimitAction::of(request.action) {
-                Some(action) => self.limit_action(caller, action, &request.version).await?,
-                None => return self.downgrade(caller, request).await,
-            },
-            Some(MigrationAction::Status) => self.migration_status().await.to_string(),
-            Some(MigrationAction::Hash) => self.member_hash(&request.version).await?.to_string(),
-            Some(MigrationAction::Finish) => {
-                self.migrate(ClusterTransition::Finish).await?;
-                String::new()
-            }
-            Some(MigrationAction::Reopen) => {
-                let version = match request.version.as_str() {
-                    "" => self.version_to_reopen().await?,
-                    text => cluster_version(text).ok_or_else(error::wrong_etcd_version)?,
-                };
-                self.migrate(ClusterTransition::Reopen(version)).await?;
-                short(version)
-            }
-            Some(_) => return Err(error::unknown_action()),
+        _: &Caller,
+        request: HashRequest,
+    ) -> Result<HashResponse, Status> {
+        let (id, revision) = (NodeId(request.member_id), Revision(request.revision));
+        if !self.shared.handle.peek(|state| state.members.current.contains_key(&id)) {
+            return Err(error::member_not_found());
+        }
+        let hashed = self.shared.handle.hash(id, revision).await.map_err(error::of_read)?;
+        let mut response = HashResponse::default();
+        (response.header, response.hash) = (Some(self.shared.header()), hashed.hash);
+        (response.compacted, response.newest) = (hashed.compacted.0, hashed.newest.0);
+        Ok(response)
+    }
+
+    pub(crate) async fn migrate_finish(
+        &self,
+        _: &Caller,
+        _: FinishRequest,
+    ) -> Result<FinishResponse, Status> {
+        self.migrate(ClusterTransition::Finish).await?;
+        let mut response = FinishResponse::default();
+        response.header = Some(self.shared.header());
+        Ok(response)
+    }
+
+    pub(crate) async fn migrate_reopen(
+        &self,
+        _: &Caller,
+        request: ReopenRequest,
+    ) -> Result<ReopenResponse, Status> {
+        let version = match request.version.as_str() {
+            "" => self.version_to_reopen().await?,
+            text => cluster_version(text).ok_or_else(error::wrong_etcd_version)?,
         };
-        Ok(DowngradeResponse { header: Some(self.header()), version })
+        self.migrate(ClusterTransition::Reopen(version)).await?;
+        let mut response = ReopenResponse::default();
+        (response.header, response.version) = (Some(self.shared.header()), short(version));
+        Ok(response)
     }
 
     /// The version of etcd for which the cluster is or was open, or else the newest.
     async fn version_to_reopen(&self) -> Result<Version, Status> {
-        self.linearize().await?;
-        let origin = self.glance(|state| Ok(Ok(state.open_version().or(state.origin()?))))?;
-        Ok(origin.unwrap_or(self.handle.config().version.without_patch()))
-    }
-
-    async fn migration_status(&self) -> Value {
-        // Operators also ask when the cluster has no quorum. They then get what this member knows.
-        let linearized = timeout(self.options.election_timeout, self.linearize()).await;
-        if !matches!(linearized, Ok(Ok(()))) {
-            debug!("the status of the migration may be out of date");
-        }
-        let programs = self.handle.programs().await.into_iter();
-        let members: Vec<Value> =
-            programs.map(|(id, program)| json!({ "id": id.0, "program": program })).collect();
-        json!({ "open": self.open_version().map(short), "members": members })
-    }
-
-    async fn member_hash(&self, argument: &str) -> Result<Value, Status> {
-        let (id, revision) =
-            member_and_revision(argument).ok_or_else(error::wrong_hash_argument)?;
-        if !self.handle.peek(|state| state.members.current.contains_key(&id)) {
-            return Err(error::member_not_found());
-        }
-        let hashed = self.handle.hash(id, revision).await.map_err(error::of_read)?;
-        let (compacted, newest) = (hashed.compacted.0, hashed.newest.0);
-        Ok(json!({ "hash": hashed.hash, "compacted": compacted, "newest": newest }))
+        self.shared.linearize().await?;
+        let origin = self.shared.glance(|state| Ok(Ok(state.origin()?)))?;
+        let known = self.shared.policy().admitted_etcd.or(origin);
+        Ok(known.unwrap_or(self.shared.handle.config().version.without_patch()))
     }
 
     async fn migrate(&self, transition: ClusterTransition) -> Result<(), Status> {
-        match self.handle.migrate(transition).await {
+        match self.shared.handle.migrate(transition).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(reasons)) => Err(Status::failed_precondition(reasons.join("; "))),
             // The usual status of this refusal would tell the client that this member runs etcd.
@@ -105,9 +109,4 @@ fn cluster_version(text: &str) -> Option<Version> {
 
 fn short(Version { major, minor, .. }: Version) -> String {
     format!("{major}.{minor}")
-}
-
-fn member_and_revision(text: &str) -> Option<(NodeId, Revision)> {
-    let (id, revision) = text.split_once(' ')?;
-    Some((NodeId(id.parse().ok()?), Revision(revision.parse().ok()?)))
 }

@@ -13,7 +13,7 @@ use state::{Members, Refusal};
 use units::{NodeId, Revision};
 
 use crate::error;
-use crate::service::Service;
+use crate::shared::Shared;
 
 const CLUSTER_ID: &str = "x-etcd-cluster-id";
 
@@ -21,13 +21,13 @@ const CLUSTER_ID: &str = "x-etcd-cluster-id";
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// `/members`
-pub(crate) async fn members(State(service): State<Service>) -> Response {
+pub(crate) async fn members(State(service): State<Shared>) -> Response {
     members_page(&service, &service.handle.published().members)
 }
 
 /// `/members/promote/ID`, with which a follower that runs etcd asks its leader for a promotion.
-pub(crate) async fn promote(State(service): State<Service>, request: Request) -> Response {
-    if service.open_version().is_none() {
+pub(crate) async fn promote(State(service): State<Shared>, request: Request) -> Response {
+    if !service.policy().promotes_over_http {
         return not_found(request).await;
     }
     // The connection's certificate is that of a member, so only a token can name a user.
@@ -52,7 +52,7 @@ pub(crate) async fn promote(State(service): State<Service>, request: Request) ->
 }
 
 /// `/downgrade/enabled`
-pub(crate) async fn downgrade_enabled(State(service): State<Service>) -> Response {
+pub(crate) async fn downgrade_enabled(State(service): State<Shared>) -> Response {
     if let Err(status) = service.linearize().await {
         let text = format!("failed linearized read: {}\n", error::in_words(&status));
         return failure(StatusCode::INTERNAL_SERVER_ERROR, text);
@@ -62,7 +62,7 @@ pub(crate) async fn downgrade_enabled(State(service): State<Service>) -> Respons
 }
 
 /// `/members/hashkv`
-pub(crate) async fn hash_kv(State(service): State<Service>, request: Request) -> Response {
+pub(crate) async fn hash_kv(State(service): State<Shared>, request: Request) -> Response {
     let identity = service.handle.identity();
     let cluster = request.headers().get(CLUSTER_ID).filter(|id| !id.is_empty());
     if cluster.is_some_and(|id| id.as_bytes() != identity.cluster.to_string().as_bytes()) {
@@ -106,7 +106,7 @@ fn not_promoted(why: host::Error) -> (StatusCode, String) {
     }
 }
 
-fn members_page(service: &Service, members: &Members) -> Response {
+fn members_page(service: &Shared, members: &Members) -> Response {
     let members: Vec<_> = members.current.values().collect();
     match serde_json::to_string(&members) {
         Ok(text) => answer(service, JSON, text + "\n"),
@@ -120,7 +120,7 @@ fn revision_in(body: &[u8]) -> Option<i64> {
 }
 
 /// A page with the cluster's id in a header.
-fn answer(service: &Service, content_type: HeaderValue, text: String) -> Response {
+fn answer(service: &Shared, content_type: HeaderValue, text: String) -> Response {
     let cluster = service.handle.identity().cluster.to_string();
     ([(header::CONTENT_TYPE, content_type)], [(CLUSTER_ID, cluster)], text).into_response()
 }

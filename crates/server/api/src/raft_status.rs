@@ -4,10 +4,10 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 use units::NodeId;
 
-use crate::service::Service;
+use crate::shared::Shared;
 
 /// `None` if the node has stopped or is stuck.
-pub(crate) async fn raft_status(service: &Service) -> Option<Value> {
+pub(crate) async fn raft_status(service: &Shared) -> Option<Value> {
     let status = timeout(service.options.election_timeout, service.handle.status()).await;
     let status = status.ok()?.ok()?.consensus;
     let id = |id: Option<NodeId>| id.map_or("0".to_owned(), |id| id.to_string());

@@ -7,24 +7,28 @@ use tonic::Status;
 use units::NodeId;
 
 use crate::error;
-use crate::service::Service;
+use crate::shared::Shared;
 
-impl Service {
+/// The handlers of the calls.
+pub(crate) struct Repair {
+    pub(crate) shared: Shared,
+}
+
+impl Repair {
     pub(crate) async fn member_repair(
         &self,
         _: &Caller,
         request: MemberRepairRequest,
     ) -> Result<MemberRepairResponse, Status> {
-        // Such a member is repaired by a start with an empty data directory.
-        if self.handle.has_journal() {
+        if !self.shared.policy().repairs_online {
             return Err(error::not_capable());
         }
         let id = NodeId(request.id);
-        if !self.handle.published().members.current.contains_key(&id) {
+        if !self.shared.handle.published().members.current.contains_key(&id) {
             return Err(error::of_host(Refusal::MemberNotFound.into()));
         }
         let failed = |why| Status::failed_precondition(format!("etcdd: cannot repair {why}"));
-        self.handle.repair_member(id).await.map_err(failed)?;
-        Ok(MemberRepairResponse { header: Some(self.header_without_revision()) })
+        self.shared.handle.repair_member(id).await.map_err(failed)?;
+        Ok(MemberRepairResponse { header: Some(self.shared.header_without_revision()) })
     }
 }

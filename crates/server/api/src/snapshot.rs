@@ -7,13 +7,13 @@ use bytes::Bytes;
 use host::{SnapshotChunk, send_snapshot_file};
 use proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use services::{Caller, Messages};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tonic::Status;
 use tracing::warn;
 
 use crate::error;
 use crate::long_range::{STALL_MAX, sent_by};
-use crate::service::Service;
+use crate::shared::Shared;
 
 /// Downloads that run at once; others wait. Each occupies one of the threads for long reads.
 pub(crate) const DOWNLOADS_MAX: usize = 4;
@@ -27,21 +27,29 @@ const QUEUED_MAX: usize = 16;
 /// Chunks that wait to be cut into messages. They bridge the rests of the thread that reads.
 const CHUNKS_MAX: usize = 8;
 
-impl Service {
+/// The handlers of the calls.
+#[derive(Clone)]
+pub(crate) struct Snapshots {
+    pub(crate) shared: Shared,
+    /// Permits for downloads.
+    pub(crate) downloads: Arc<Semaphore>,
+}
+
+impl Snapshots {
     pub(crate) async fn snapshot(
         &self,
         caller: &Caller,
         _: SnapshotRequest,
     ) -> Result<Messages<SnapshotResponse>, Status> {
         let (to_client, messages) = mpsc::channel(QUEUED_MAX);
-        let (service, mut end) = (self.clone(), self.ends.of(caller));
+        let (service, mut end) = (self.clone(), self.shared.ends.of(caller));
         // A stream is not polled while its client does not read. The download must end then too,
         // because a member that stops waits for its reads.
         let task = tokio::spawn(async move {
             let sent = tokio::select! {
                 sent = service.download(&to_client) => sent,
                 status = end.wait() => Err(status),
-                _ = service.handle.ended() => Err(error::stopped()),
+                _ = service.shared.handle.ended() => Err(error::stopped()),
                 () = to_client.closed() => Err(Status::cancelled("context canceled")),
             };
             sent.inspect_err(|status| {
@@ -55,10 +63,10 @@ impl Service {
     async fn download(&self, to_client: &mpsc::Sender<SnapshotResponse>) -> Result<(), Status> {
         let _turn = self.downloads.acquire().await.map_err(|_| error::stopped())?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
-        let pace = Arc::clone(self.handle.pace());
+        let pace = Arc::clone(self.shared.handle.pace());
         let send = move |state: &_| send_snapshot_file(state, &sender, &pace);
         let read = async {
-            let sent = self.handle.read(send).await;
+            let sent = self.shared.handle.read(send).await;
             sent.map_err(error::of_read)?.map_err(|error| Status::unknown(error.to_string()))
         };
         let forward = async {
@@ -80,7 +88,7 @@ impl Service {
         };
         let began = Instant::now();
         tokio::try_join!(read, forward)?;
-        self.handle.metrics().exports.took(began.elapsed());
+        self.shared.handle.metrics().exports.took(began.elapsed());
         Ok(())
     }
 }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use metrics::Page;
 use parking_lot::Mutex;
 use proto::limits::{LimitList, PrefixQuota};
-use state::Outcome;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -44,15 +43,6 @@ struct UserCounts {
 }
 
 impl Tenants {
-    /// Turns the outcome of a write that would exceed a quota into its status.
-    #[inline]
-    pub(crate) fn check_outcome(&self, outcome: Outcome) -> Result<Outcome, Status> {
-        match outcome.exceeded_quota() {
-            None => Ok(outcome),
-            Some(quota) => Err(self.refuse_write(&quota)),
-        }
-    }
-
     /// Admits a call of a user that may make so many in a second.
     pub(crate) fn admit(&self, user: &str, per_second: u64, now: Instant) -> Result<(), Status> {
         let cost = BURST.checked_div(u32::try_from(per_second).unwrap_or(u32::MAX));
@@ -130,8 +120,9 @@ impl Tenants {
         page.add("etcdd_user_refusals_total", &[], of_users.sum::<u64>());
     }
 
+    /// Counts a write that would exceed this quota, and returns its status.
     #[cold]
-    fn refuse_write(&self, quota: &PrefixQuota) -> Status {
+    pub(crate) fn refuse_write(&self, quota: &PrefixQuota) -> Status {
         *self.refusals.lock().entry(quota.prefix.clone()).or_default() += 1;
         let numbers =
             [(quota.bytes, quota.bytes_max, "bytes"), (quota.keys, quota.keys_max, "keys")];

@@ -16,13 +16,13 @@ use prost::Message;
 use scheduler::fair::Flow;
 use services::Caller;
 use state::read::Allowance;
-use state::{ANSWER_BYTES_MAX, Command, Fault, Outcome, Published, Refusal};
+use state::{ANSWER_BYTES_MAX, Command, Fault, Published, Refusal, Verdict};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::error;
 use crate::queues::{PROPOSAL_BYTES, Turn};
-use crate::service::Service;
+use crate::shared::Shared;
 
 /// The most keys of a short read. This many take about a millisecond.
 const SHORT_KEYS: u64 = 4_096;
@@ -79,13 +79,13 @@ struct Admitted {
     allowance: Allowance,
 }
 
-impl Service {
+impl Shared {
     /// Like [`propose`](Self::propose), in the caller's turn.
     pub(crate) fn propose_for(
         &self,
         caller: &Caller,
         command: Command,
-    ) -> impl Future<Output = Result<Outcome, Status>> + Send {
+    ) -> impl Future<Output = Result<Verdict, Status>> + Send {
         let bytes = match usize::try_from(state::cost(&command)) {
             Ok(0) | Err(_) => command.encoded_len(),
             Ok(stored) => stored,
@@ -204,7 +204,7 @@ impl Service {
         flow: Flow,
         weight: usize,
         command: Command,
-    ) -> Result<Outcome, Status> {
+    ) -> Result<Verdict, Status> {
         let proposed = async {
             let turn = self.queues.proposals.enter(flow, weight).await;
             let _turn = turn.ok_or_else(error::too_many_requests)?;

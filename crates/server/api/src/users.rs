@@ -1,11 +1,10 @@
 //! `etcdserverpb.Auth`: users, roles and logins.
 
 use std::mem;
-use std::time::SystemTime;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use identity::{AuthToken, Password, fresh_prefix};
+use identity::Password;
 use proto::ApplyRule;
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
@@ -18,24 +17,28 @@ use proto::etcdserverpb::{
     AuthUserGetRequest, AuthUserGetResponse, AuthUserGrantRoleRequest, AuthUserGrantRoleResponse,
     AuthUserListRequest, AuthUserListResponse, AuthUserRevokeRoleRequest,
     AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse,
-    InternalAuthenticateRequest,
 };
 use services::Caller;
 use state::auth::{self, Auth};
-use state::{Command, Outcome};
+use state::{Command, Verdict};
 use tonic::Status;
 use tracing::{info, warn};
 
-use crate::service::{Service, expect_outcome};
+use crate::shared::Shared;
 use crate::{error, identify};
 
 /// The program of a member that does not answer, in [`host::Handle::programs`].
 const UNREACHABLE: &str = "unreachable";
 
+/// The handlers of the calls.
+pub(crate) struct Users {
+    pub(crate) shared: Shared,
+}
+
 /// Defines the handlers of calls that become a command as they are, and whose answer is a header.
 macro_rules! commands {
     ($($handler:ident($request:ident) -> $response:ident, $field:ident;)*) => {
-        impl Service {
+        impl Users {
             $(pub(crate) async fn $handler(
                 &self,
                 caller: &Caller,
@@ -43,7 +46,7 @@ macro_rules! commands {
             ) -> Result<$response, Status> {
                 let command = Command { $field: Some(request), ..Command::default() };
                 self.manage(caller, command).await?;
-                Ok($response { header: Some(self.header()) })
+                Ok($response { header: Some(self.shared.header()) })
             })*
         }
     };
@@ -61,18 +64,18 @@ commands! {
         auth_role_revoke_permission;
 }
 
-impl Service {
+impl Users {
     /// Enables authentication, unless a member may apply transactions that this one refuses.
     pub(crate) async fn auth_enable(
         &self,
         caller: &Caller,
         request: AuthEnableRequest,
     ) -> Result<AuthEnableResponse, Status> {
-        if self.open_version().is_some() {
+        if !self.shared.policy().has_uniform_users {
             self.check_programs().await?;
         }
         self.manage(caller, Command { auth_enable: Some(request), ..Command::default() }).await?;
-        Ok(AuthEnableResponse { header: Some(self.header()) })
+        Ok(AuthEnableResponse { header: Some(self.shared.header()) })
     }
 
     pub(crate) async fn auth_status(
@@ -81,11 +84,11 @@ impl Service {
         _: AuthStatusRequest,
     ) -> Result<AuthStatusResponse, Status> {
         // No permission is needed, but as in etcd, an invalid token is an error.
-        self.identify(caller).await?;
-        self.linearize().await?;
-        let published = self.handle.published();
+        self.shared.identify(caller).await?;
+        self.shared.linearize().await?;
+        let published = self.shared.handle.published();
         Ok(AuthStatusResponse {
-            header: Some(self.header()),
+            header: Some(self.shared.header()),
             enabled: published.auth.is_enabled(),
             auth_revision: published.auth.revision(),
         })
@@ -98,22 +101,22 @@ impl Service {
         request: AuthenticateRequest,
     ) -> Result<AuthenticateResponse, Status> {
         // The password may have been changed on another member just before.
-        self.linearize().await?;
+        self.shared.linearize().await?;
         let AuthenticateRequest { name, password } = request;
         let password = Password::new(password);
         loop {
-            let revision = self.handle.published().auth.revision();
-            if let Err(status) = self.check_password(caller, &name, &password).await {
-                if self.handle.published().auth.is_enabled() {
+            let revision = self.shared.handle.published().auth.revision();
+            if let Err(status) = self.shared.check_password(caller, &name, &password).await {
+                if self.shared.handle.published().auth.is_enabled() {
                     // etcd logs the error before it gets the prefix for clients.
                     let error = status.message().replace("etcdserver: ", "auth: ");
                     warn!("user" = name, "error" = error, "invalid authentication was requested");
                 }
                 return Err(status);
             }
-            let token = self.token(caller, &name, revision).await?;
-            if self.handle.published().auth.revision() == revision {
-                return Ok(AuthenticateResponse { header: Some(self.header()), token });
+            let token = self.shared.token(caller, &name, revision).await?;
+            if self.shared.handle.published().auth.revision() == revision {
+                return Ok(AuthenticateResponse { header: Some(self.shared.header()), token });
             }
             info!("revision when password checked became stale; retrying");
         }
@@ -131,7 +134,7 @@ impl Service {
         request.password.clear();
         let auth_user_add = Some(request);
         self.manage(caller, Command { auth_user_add, ..Command::default() }).await?;
-        Ok(AuthUserAddResponse { header: Some(self.header()) })
+        Ok(AuthUserAddResponse { header: Some(self.shared.header()) })
     }
 
     pub(crate) async fn user_change_password(
@@ -144,7 +147,7 @@ impl Service {
         }
         let auth_user_change_password = Some(request);
         self.manage(caller, Command { auth_user_change_password, ..Command::default() }).await?;
-        Ok(AuthUserChangePasswordResponse { header: Some(self.header()) })
+        Ok(AuthUserChangePasswordResponse { header: Some(self.shared.header()) })
     }
 
     pub(crate) async fn user_get(
@@ -154,7 +157,7 @@ impl Service {
     ) -> Result<AuthUserGetResponse, Status> {
         let ask = |auth: &Auth, user: &str| Ok(auth.roles_of(&request.name, user)?.to_vec());
         let roles = self.ask_users(caller, ask).await?;
-        Ok(AuthUserGetResponse { header: Some(self.header()), roles })
+        Ok(AuthUserGetResponse { header: Some(self.shared.header()), roles })
     }
 
     pub(crate) async fn user_list(
@@ -167,7 +170,7 @@ impl Service {
             Ok(auth.users().map(str::to_owned).collect())
         };
         let users = self.ask_users(caller, ask).await?;
-        Ok(AuthUserListResponse { header: Some(self.header()), users })
+        Ok(AuthUserListResponse { header: Some(self.shared.header()), users })
     }
 
     /// Grants a permission, unless etcd may give the role other access than this member does.
@@ -176,7 +179,7 @@ impl Service {
         caller: &Caller,
         request: AuthRoleGrantPermissionRequest,
     ) -> Result<AuthRoleGrantPermissionResponse, Status> {
-        if self.open_version().is_some()
+        if !self.shared.policy().has_uniform_users
             && let Some(permission) = &request.perm
         {
             // Other callers must not learn about the role. The state machine refuses them.
@@ -190,7 +193,7 @@ impl Service {
         }
         let auth_role_grant_permission = Some(request);
         self.manage(caller, Command { auth_role_grant_permission, ..Command::default() }).await?;
-        Ok(AuthRoleGrantPermissionResponse { header: Some(self.header()) })
+        Ok(AuthRoleGrantPermissionResponse { header: Some(self.shared.header()) })
     }
 
     pub(crate) async fn role_get(
@@ -200,7 +203,7 @@ impl Service {
     ) -> Result<AuthRoleGetResponse, Status> {
         let ask = |auth: &Auth, user: &str| auth.permissions_of(&request.role, user);
         let perm = self.ask_users(caller, ask).await?;
-        Ok(AuthRoleGetResponse { header: Some(self.header()), perm })
+        Ok(AuthRoleGetResponse { header: Some(self.shared.header()), perm })
     }
 
     pub(crate) async fn role_list(
@@ -213,20 +216,19 @@ impl Service {
             Ok(auth.roles().map(str::to_owned).collect())
         };
         let roles = self.ask_users(caller, ask).await?;
-        Ok(AuthRoleListResponse { header: Some(self.header()), roles })
+        Ok(AuthRoleListResponse { header: Some(self.shared.header()), roles })
     }
-}
 
-impl Service {
     /// Checks that each member runs a program beside which authentication can be enabled.
     async fn check_programs(&self) -> Result<(), Status> {
         // A member may have been added through another one just before.
-        self.linearize().await?;
-        if self.handle.peek(|state| state.auth.is_enabled()) {
+        self.shared.linearize().await?;
+        if self.shared.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(());
         }
-        let (programs, rule) = (self.handle.programs().await, ApplyRule::PermissionsInTransactions);
-        if let Some((member, release)) = self.handle.etcd_without(rule) {
+        let (programs, rule) =
+            (self.shared.handle.programs().await, ApplyRule::PermissionsInTransactions);
+        if let Some((member, release)) = self.shared.handle.etcd_without(rule) {
             return Err(error::outdated_etcd(member, release, rule));
         }
         match programs.into_iter().find(|(_, program)| program == UNREACHABLE) {
@@ -237,9 +239,9 @@ impl Service {
 
     /// Proposes a command about users or roles. The state machine checks the caller's permission.
     async fn manage(&self, caller: &Caller, command: Command) -> Result<(), Status> {
-        let header = self.identify(caller).await?.header();
-        match self.propose_for(caller, Command { header, ..command }).await? {
-            Outcome::Done => Ok(()),
+        let header = self.shared.identify(caller).await?.header();
+        match self.shared.propose_for(caller, Command { header, ..command }).await? {
+            Verdict::Done => Ok(()),
             outcome => panic!("asked for a change of users or roles, got {outcome:?}"),
         }
     }
@@ -250,70 +252,17 @@ impl Service {
         caller: &Caller,
         ask: impl FnOnce(&Auth, &str) -> Result<T, auth::Refusal>,
     ) -> Result<T, Status> {
-        let identity = self.identify(caller).await?;
-        self.linearize().await?;
-        let answer = ask(&self.handle.published().auth, identity.user());
+        let identity = self.shared.identify(caller).await?;
+        self.shared.linearize().await?;
+        let answer = ask(&self.shared.handle.published().auth, identity.user());
         answer.map_err(|refusal| error::of_refusal(refusal.into()))
     }
 
     /// The hash of a password, as base64. Members exchange it in this form, as in etcd.
     async fn hashed(&self, caller: &Caller, password: &mut String) -> Result<String, Status> {
         let password = Password::new(mem::take(password));
-        let _turn = self.login_turn(caller).await?;
-        let hash = self.logins.passwords.hash(&password).await.map_err(identify::failed)?;
+        let _turn = self.shared.login_turn(caller).await?;
+        let hash = self.shared.logins.passwords.hash(&password).await.map_err(identify::failed)?;
         Ok(STANDARD.encode(hash))
-    }
-
-    pub(crate) async fn check_password(
-        &self,
-        caller: &Caller,
-        name: &str,
-        password: &Password,
-    ) -> Result<(), Status> {
-        let _turn = self.login_turn(caller).await?;
-        let hash = self.handle.published().auth.password(name).cloned();
-        let passwords = &self.logins.passwords;
-        let matches = match hash {
-            Ok(hash) => {
-                let matches = passwords.matches(password, &hash).await;
-                let matches = matches.map_err(identify::failed)?;
-                if !matches {
-                    info!("user-name" = name, "invalid password");
-                }
-                matches
-            }
-            Err(auth::Refusal::LoginFailed) => {
-                // An unknown user takes as long as a wrong password, so that callers cannot find
-                // out which users exist.
-                passwords.match_unknown_user(password).await.map_err(identify::failed)?;
-                false
-            }
-            Err(refusal) => return Err(error::of_refusal(refusal.into())),
-        };
-        if matches { Ok(()) } else { Err(error::auth_failed()) }
-    }
-
-    /// Creates a token for a user whose password was checked at this revision.
-    pub(crate) async fn token(
-        &self,
-        caller: &Caller,
-        name: &str,
-        revision: u64,
-    ) -> Result<String, Status> {
-        match &self.logins.tokens {
-            AuthToken::Simple => {
-                let authenticate = Some(InternalAuthenticateRequest {
-                    name: name.to_owned(),
-                    simple_token: fresh_prefix(),
-                    ..InternalAuthenticateRequest::default()
-                });
-                let command = Command { authenticate, ..Command::default() };
-                Ok(expect_outcome!(self.propose_for(caller, command).await?, Authenticate).token)
-            }
-            AuthToken::Jwt(jwt) => {
-                jwt.sign(name, revision, SystemTime::now()).map_err(identify::failed)
-            }
-            AuthToken::Disabled => Err(error::auth_failed()),
-        }
     }
 }

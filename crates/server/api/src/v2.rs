@@ -9,6 +9,7 @@ use std::time::{Instant, SystemTime};
 
 use futures_util::future::join_all;
 use identity::Password;
+use lifecycle::Need;
 use metrics::Counter;
 use parking_lot::Mutex;
 use services::v2::{
@@ -18,22 +19,22 @@ use services::v2::{
 use services::{Caller, async_trait};
 use state::open::Forbidden;
 use state::read::Allowance;
-use state::{Command, Published};
+use state::{Command, Published, Verdict};
 use tokio::time::timeout;
 use units::NodeId;
 
 use self::rights::{Access, Rights, permitted};
 use self::waiting::Watchers;
-use crate::service::Service;
+use crate::shared::Shared;
 use crate::turns::Collected;
 use crate::{cluster, error, identify};
 
 /// The v2 store of a member. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct MemberStore(Arc<Shared>);
+pub(crate) struct MemberStore(Arc<StoreState>);
 
-struct Shared {
-    service: Service,
+struct StoreState {
+    service: Shared,
     started: SystemTime,
     gets_succeeded: Counter,
     gets_failed: Counter,
@@ -43,15 +44,15 @@ struct Shared {
 }
 
 struct MemberSession {
-    shared: Arc<Shared>,
+    shared: Arc<StoreState>,
     caller: Caller,
     rights: Rights,
 }
 
 impl MemberStore {
     /// This must be called on a runtime.
-    pub(crate) fn new(service: Service) -> Self {
-        Self(Arc::new(Shared {
+    pub(crate) fn new(service: Shared) -> Self {
+        Self(Arc::new(StoreState {
             watchers: Watchers::new(&service),
             service,
             started: SystemTime::now(),
@@ -78,7 +79,7 @@ impl Store for MemberStore {
         caller: &Caller,
         basic: Option<&Basic>,
     ) -> Result<Box<dyn Session>, Failure> {
-        self.0.service.refuse_out_of_service()?;
+        self.0.service.require(Need::DATA)?;
         let rights = Rights::of(&self.0.service, caller, basic).await?;
         Ok(Box::new(MemberSession { shared: Arc::clone(&self.0), caller: caller.clone(), rights }))
     }
@@ -94,13 +95,15 @@ impl Session for MemberSession {
         query.scope = if request.is_recursive { Scope::Tree } else { Scope::Node };
         self.rights.check(Access::Write, &query)?;
         let command = Command { header: self.rights.header(), ..state::v2::command(request) };
-        let outcome = self.shared.service.propose_for(&self.caller, command).await?;
-        Ok(state::v2::answer(&outcome).ok_or_else(error::answer_dropped)??)
+        match self.shared.service.propose_for(&self.caller, command).await? {
+            Verdict::V2(answer) => Ok((*answer)?),
+            _ => Err(error::answer_dropped().into()),
+        }
     }
 
     async fn get(&self, query: &Query) -> Result<(Listing, u64), Failure> {
         self.rights.check(Access::Read, query)?;
-        let Shared { service, gets_succeeded, gets_failed, .. } = &*self.shared;
+        let StoreState { service, gets_succeeded, gets_failed, .. } = &*self.shared;
         if query.is_linearizable {
             service.linearize().await?;
         }
@@ -134,15 +137,15 @@ impl Session for MemberSession {
 
     async fn watch(&self, query: &Query, wait_index: u64) -> Result<(Events, u64), Failure> {
         self.rights.check(Access::Read, query)?;
-        // An open cluster keeps no history of the v2 store, so a watcher would miss events.
-        if self.shared.service.open_version().is_some() {
+        if !self.shared.service.policy().has_v2_history {
             return Err(error::forbidden(Forbidden::V2Api).into());
         }
         self.shared.watchers.begin(&self.caller, self.rights.v3_user(), query, wait_index).await
     }
 
     async fn statistics(&self) -> Result<Statistics, Failure> {
-        let Shared { service, started, gets_succeeded, gets_failed, watchers, .. } = &*self.shared;
+        let StoreState { service, started, gets_succeeded, gets_failed, watchers, .. } =
+            &*self.shared;
         let (handle, user) = (&service.handle, self.rights.v3_user());
         let mut all = Statistics::default();
         all.writes =
@@ -195,7 +198,7 @@ impl Session for MemberSession {
 }
 
 /// `None` if the peer does not answer within an election timeout.
-async fn round_trip_ms(service: &Service, peer: NodeId) -> Option<f64> {
+async fn round_trip_ms(service: &Shared, peer: NodeId) -> Option<f64> {
     let began = Instant::now();
     timeout(service.options.election_timeout, service.handle.version(peer)).await.ok()??;
     Some(began.elapsed().as_secs_f64() * 1e3)

@@ -29,7 +29,7 @@ use crate::ends::StreamEnd;
 use crate::error;
 use crate::identify::Identity;
 use crate::monitor::{Sent, note_broken};
-use crate::service::Service;
+use crate::shared::Shared;
 
 /// Up to this many previous values are read on the connection's thread. Each is one access.
 const READS_INLINE_MAX: usize = 32;
@@ -50,20 +50,25 @@ const UNCONFIRMED_MAX: usize = 2 * REQUESTS_PER_RECEIPT;
 /// takes some tenths of a millisecond.
 const TURN_BYTES: usize = 256 << 10;
 
-impl Service {
+/// The handlers of the calls.
+pub(crate) struct Watch {
+    pub(crate) shared: Shared,
+}
+
+impl Watch {
     pub(crate) async fn watch(
         &self,
         caller: &Caller,
         requests: Messages<WatchRequest>,
     ) -> Result<Messages<WatchPiece>, Status> {
         let watching = Watching {
-            service: self.clone(),
+            service: self.shared.clone(),
             caller: caller.clone(),
-            flow: self.queues.flow(caller, ""),
-            end: self.ends.of(caller),
+            flow: self.shared.queues.flow(caller, ""),
+            end: self.shared.ends.of(caller),
             requests: Some(requests),
-            changes: self.handle.watch().map_err(error::of_host)?,
-            watchers: Watchers::new(&self.activity, &caller.connection),
+            changes: self.shared.handle.watch().map_err(error::of_host)?,
+            watchers: Watchers::new(&self.shared.activity, &caller.connection),
             places: Places::default(),
             has_created: false,
             unconfirmed: 0,
@@ -72,38 +77,38 @@ impl Service {
             encoding: None,
             unsent: None,
         };
-        let fragment_bytes_max = self.options.message_bytes_max();
+        let fragment_bytes_max = self.shared.options.message_bytes_max();
         let limits = Limits { fragment_bytes_max, piece_bytes: PIECE_BYTES };
         let pieces = stream::try_unfold(watching, move |mut watching| async move {
             Ok(Some((watching.next(limits).await?, watching)))
         });
         Ok(pieces.boxed())
     }
+}
 
-    /// Checks that the caller can read the keys that it wants to watch. As in etcd, a watcher
-    /// remains when the permission is revoked later. Returns the caller's identity.
-    async fn permit_watcher(
-        &self,
-        caller: &Caller,
-        request: &WatchCreateRequest,
-    ) -> Result<Identity, Status> {
-        // Such a request is refused in any case, with another reason.
-        if request.start_revision < 0 || !self.handle.published().auth.is_enabled() {
-            return Ok(Identity::default());
-        }
-        let identity = self.identify(caller).await?;
-        // An empty key stands for the lowest one.
-        let key = if request.key.is_empty() { &[0][..] } else { &request.key };
-        let auth = &self.handle.published().auth;
-        let permitted = auth.check(identity.caller(), Access::Read, key, &request.range_end);
-        permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;
-        Ok(identity)
+/// Checks that the caller can read the keys that it wants to watch. As in etcd, a watcher
+/// remains when the permission is revoked later. Returns the caller's identity.
+async fn permit_watcher(
+    shared: &Shared,
+    caller: &Caller,
+    request: &WatchCreateRequest,
+) -> Result<Identity, Status> {
+    // Such a request is refused in any case, with another reason.
+    if request.start_revision < 0 || !shared.handle.published().auth.is_enabled() {
+        return Ok(Identity::default());
     }
+    let identity = shared.identify(caller).await?;
+    // An empty key stands for the lowest one.
+    let key = if request.key.is_empty() { &[0][..] } else { &request.key };
+    let auth = &shared.handle.published().auth;
+    let permitted = auth.check(identity.caller(), Access::Read, key, &request.range_end);
+    permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;
+    Ok(identity)
 }
 
 /// One stream of a client, with any number of watchers.
 struct Watching {
-    service: Service,
+    service: Shared,
     caller: Caller,
     /// The origin of its long reads. The user is known from the first watcher on.
     flow: Flow,
@@ -193,7 +198,7 @@ impl Watching {
 
     /// Checks the permission for a watcher, and takes a place for it.
     async fn admit(&mut self, request: &WatchCreateRequest) -> Result<(), Status> {
-        let identity = self.service.permit_watcher(&self.caller, request).await?;
+        let identity = permit_watcher(&self.service, &self.caller, request).await?;
         self.flow = self.service.queues.flow(&self.caller, identity.user());
         if std::mem::replace(&mut self.has_created, true) && self.service.has_user_limits() {
             self.service.check_rate(identity.user())?;

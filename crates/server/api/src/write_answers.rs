@@ -15,7 +15,7 @@ use state::{ANSWER_BYTES_MAX, Published, permit};
 use tonic::Status;
 
 use crate::error;
-use crate::service::Service;
+use crate::kv::Kv;
 use crate::turns::{Collected, MODEST_FRACTION, SMALL_BYTES};
 
 /// A transaction that answers with so few single records is measured only if memory is scarce.
@@ -39,17 +39,18 @@ impl Drop for Unmeasured<'_> {
     }
 }
 
-impl Service {
+impl Kv {
     /// Admits a transaction that writes; `None` if it must [reserve](Self::reserve_answer) memory.
     pub(crate) fn unmeasured_txn(&self, request: &TxnRequest) -> Option<Unmeasured<'_>> {
         let reads = reads_of(request);
         if reads == 0 {
             return self.unmeasured(0);
         }
-        let of_ranges = self.handle.peek(|state| read::answer_bytes_max(state, request));
+        let of_ranges = self.shared.handle.peek(|state| read::answer_bytes_max(state, request));
         let of_keys = self.record_bytes_max() * reads as u64;
         let likely = if reads > FEW_READS { of_ranges.max(of_keys) } else { of_ranges };
-        let modest = ANSWER_BYTES_MAX.min(self.handle.memory().largest_grant() / MODEST_FRACTION);
+        let modest =
+            ANSWER_BYTES_MAX.min(self.shared.handle.memory().largest_grant() / MODEST_FRACTION);
         if likely > modest as u64 { None } else { self.unmeasured(of_ranges.max(of_keys)) }
     }
 
@@ -59,11 +60,11 @@ impl Service {
     }
 
     fn record_bytes_max(&self) -> u64 {
-        self.handle.peek(Published::size).min(self.options.request_bytes_max as u64)
+        self.shared.handle.peek(Published::size).min(self.shared.options.request_bytes_max as u64)
     }
 
     fn unmeasured(&self, bytes: u64) -> Option<Unmeasured<'_>> {
-        let (all, memory) = (&self.queues.unmeasured, self.handle.memory());
+        let (all, memory) = (&self.shared.queues.unmeasured, self.shared.handle.memory());
         if bytes == 0 {
             return Some(Unmeasured { all, bytes });
         }
@@ -82,14 +83,14 @@ impl Service {
         let mut bytes = self.measure_answer(caller, request).await?;
         if bytes > ANSWER_BYTES_MAX {
             // This member may have been behind.
-            self.linearize().await?;
+            self.shared.linearize().await?;
             bytes = self.measure_answer(caller, request).await?;
         }
         match bytes {
             ..=SMALL_BYTES => Ok(Box::default()),
             // The answer is copied when it is encoded.
             _ if bytes <= ANSWER_BYTES_MAX => {
-                self.take(Purpose::Transaction, 2 * bytes).await.map(Box::new)
+                self.shared.take(Purpose::Transaction, 2 * bytes).await.map(Box::new)
             }
             _ => Err(error::answer_too_large()),
         }
@@ -110,8 +111,8 @@ impl Service {
     }
 
     async fn measure_answer(&self, caller: &Caller, request: &TxnRequest) -> Result<usize, Status> {
-        let (identity, request) = (self.identify(caller).await?, request.clone());
-        let flow = self.queues.flow(caller, identity.user());
+        let (identity, request) = (self.shared.identify(caller).await?, request.clone());
+        let flow = self.shared.queues.flow(caller, identity.user());
         let measure = move |state: &Published, allowance: Allowance| {
             // A caller without permission must not learn sizes. The state machine refuses it.
             if permit::txn(state, identity.caller(), &request)?.is_err() {
@@ -119,7 +120,7 @@ impl Service {
             }
             read::answer_bytes(state, &request, allowance).map(Ok)
         };
-        Ok(self.collect(flow, Collected::RANGE, measure).await?.0)
+        Ok(self.shared.collect(flow, Collected::RANGE, measure).await?.0)
     }
 }
 

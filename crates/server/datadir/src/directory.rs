@@ -23,6 +23,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use lifecycle::Contents;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::note::into_journal;
@@ -50,7 +51,7 @@ pub struct DataLocation<'a> {
     pub skips_syncs: bool,
 }
 
-/// The paths in a data directory, and which of them contain data.
+/// The paths in a data directory.
 #[derive(Debug)]
 pub struct DataDir {
     /// The directory of the member's own files.
@@ -62,65 +63,45 @@ pub struct DataDir {
     /// The directory for received snapshots.
     pub spool: PathBuf,
     root: PathBuf,
-    /// Whether there is an engine, empty or not.
-    pub has_engine: bool,
-    /// Whether there is a log. If so, the member has been started before.
-    pub has_log: bool,
+    skips_syncs: bool,
 }
 
 impl DataDir {
+    /// The paths that these parts use.
+    #[must_use]
+    pub fn at(site: &DataLocation<'_>, chosen: &ChosenStores) -> Self {
+        let member = site.root.join("member");
+        let in_member = || member.join(log_folder(&chosen.names.log));
+        let log = site.wal_dir.map_or_else(in_member, Path::to_path_buf);
+        let (engine, spool) = (member.join(&chosen.names.engine), member.join("spool"));
+        Self { member, log, engine, spool, root: site.root.into(), skips_syncs: site.skips_syncs }
+    }
+
     /// Inspects the data directory without changing it.
     ///
     /// # Errors
     ///
-    /// When other parts or etcd wrote the directory, or when it has a log but no engine.
-    pub fn inspect(site: &DataLocation<'_>, chosen: &ChosenStores) -> Result<Self, Error> {
-        let data = Self::inspect_for_repair(site, chosen)?;
-        if data.has_log && !data.has_engine {
-            return Err(Error::DataDir(format!(
-                "database file ({}) of the backend is missing",
-                data.engine.display()
-            )));
+    /// When other parts or etcd wrote the directory.
+    pub fn inspect(&self, chosen: &ChosenStores) -> Result<Contents, Error> {
+        if chosen.names.log == IN_JOURNAL && Owner::of(&self.root)? == Owner::Etcd {
+            return Err(into_journal(&self.root));
         }
-        Ok(data)
+        check_ours(&self.root)?;
+        chosen.names.check(&self.member)?;
+        let has_log = chosen.log.is_there(&self.log_site()).map_err(Error::Raftlog)?;
+        let in_member = self.member.join(log_folder(&chosen.names.log));
+        separate::check_log(&self.member, &in_member, &self.log)?;
+        Ok(Contents {
+            has_engine: chosen.engine.is_there(&self.engine),
+            has_log,
+            note: self.note()?,
+        })
     }
 
-    /// Like [`inspect`](Self::inspect), but accepts a log without an engine.
-    ///
-    /// # Errors
-    ///
-    /// When other parts or etcd wrote the directory.
-    pub fn inspect_for_repair(
-        site: &DataLocation<'_>,
-        chosen: &ChosenStores,
-    ) -> Result<Self, Error> {
-        let member = site.root.join("member");
-        let in_member = || member.join(log_folder(&chosen.names.log));
-        let log = site.wal_dir.map_or_else(in_member, Path::to_path_buf);
-        let engine = member.join(&chosen.names.engine);
-        check_ours(site.root)?;
-        chosen.names.check(&member)?;
-        let log_site = LogSite { directory: &log, skips_syncs: site.skips_syncs };
-        let has_log = chosen.log.is_there(&log_site).map_err(Error::Raftlog)?;
-        separate::check_log(&member, &in_member(), &log)?;
-        let has_engine = chosen.engine.is_there(&engine);
-        let (root, spool) = (site.root.to_path_buf(), member.join("spool"));
-        Ok(Self { member, log, engine, spool, root, has_engine, has_log })
-    }
-
-    /// Like [`inspect`](Self::inspect), for a journal's member. Its engine may be missing.
-    ///
-    /// # Errors
-    ///
-    /// When other parts or etcd wrote the directory.
-    pub fn inspect_for_journal(
-        site: &DataLocation<'_>,
-        chosen: &ChosenStores,
-    ) -> Result<Self, Error> {
-        if Owner::of(site.root)? == Owner::Etcd {
-            return Err(into_journal(site.root));
-        }
-        Self::inspect_for_repair(site, chosen)
+    /// Where the log is, and how it is written.
+    #[must_use]
+    pub fn log_site(&self) -> LogSite<'_> {
+        LogSite { directory: &self.log, skips_syncs: self.skips_syncs }
     }
 
     /// Creates the missing directories in which these parts store their data, and notes the names

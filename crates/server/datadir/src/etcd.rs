@@ -36,7 +36,9 @@ mod v2;
 
 use std::path::Path;
 
-pub use self::adopt::{Adoption, Others, adopt, adopt_beside};
+pub use lifecycle::survey::Others;
+
+pub use self::adopt::{Adoption, adopt, adopt_beside};
 pub(crate) use self::database::Database;
 pub use self::exchange::{former_files, remove_former_files};
 pub(crate) use self::import::{Import, hold};

@@ -22,7 +22,7 @@ pub struct LocalCopy {
 
 impl LocalCopy {
     /// Opens the copy in a directory that was [made](DataDir::make). An engine that is damaged, or
-    /// [noted](DataDir::note_damage) as damaged, is set aside and replaced by an empty one. So is
+    /// [noted](DataDir::leave_note) as damaged, is set aside and replaced by an empty one. So is
     /// one that the alarm CORRUPT names, because the alarm would not name the member's new ID.
     ///
     /// # Errors
@@ -54,8 +54,8 @@ impl LocalCopy {
             );
             open()
         };
-        let ((backend, marker), is_replaced) = match data.damage()? {
-            Some(why) => (replace(&why)?, true),
+        let ((backend, marker), is_replaced) = match data.note()? {
+            Some((_, why)) => (replace(&why)?, true),
             None => match open() {
                 Err(Error::Engine(fault @ Fault::Corrupt { .. })) => {
                     (replace(&fault.to_string())?, true)

@@ -4,12 +4,15 @@
 //!   DIR/member/repair/damaged   a note that the next start must replace the engine, and why
 //!   DIR/member/repair/copy      the engine in which a copy from other members is verified
 //!   DIR/member/repair/former    the engine that a start has last replaced
+//!   DIR/member/repair/left-open a note that the other members have left etcd for a closed cluster
 //!   DIR/member/repair/outdated  a note that the log lacks acknowledged entries, and why
 //!   DIR/member/repair/refused   a note that the other members have another history
 //! ```
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+use lifecycle::RepairNote;
 
 use crate::directory::{refused, sync_directory};
 use crate::target::make;
@@ -22,16 +25,13 @@ impl DataDir {
         self.repair().join("copy")
     }
 
-    /// Notes for the next start that the engine is damaged. The note is not synced, because a
-    /// member without it meets the damage again.
+    /// Durably leaves a note for the next start, with this text.
     ///
     /// # Errors
     ///
     /// When the file system reports an error.
-    pub fn note_damage(&self, what: &str) -> Result<(), Error> {
-        let note = self.damage_note();
-        let written = fs::create_dir_all(self.repair()).and_then(|()| fs::write(&note, what));
-        written.map_err(|error| refused("cannot write", &note, &error))
+    pub fn leave_note(&self, note: RepairNote, why: &str) -> Result<(), Error> {
+        self.write_note(&self.path_of(note), why)
     }
 
     /// Notes durably that the other members have another history, and how that has shown.
@@ -43,32 +43,13 @@ impl DataDir {
         self.write_note(&self.refusal_note(), why)
     }
 
-    /// Notes durably that the log lacks entries which the member has acknowledged, and how that has
-    /// shown. Only the leader of that time knows it, so a later start could not find out again.
-    ///
-    /// # Errors
-    ///
-    /// When the file system reports an error.
-    pub fn note_outdated(&self, why: &str) -> Result<(), Error> {
-        self.write_note(&self.outdated_note(), why)
-    }
-
-    /// The text of [`note_outdated`](Self::note_outdated), if there is that note.
-    ///
-    /// # Errors
-    ///
-    /// When the note cannot be read.
-    pub fn outdated(&self) -> Result<Option<String>, Error> {
-        read_note(&self.outdated_note())
-    }
-
-    /// Durably removes the note of [`note_outdated`](Self::note_outdated), if there is one.
+    /// Durably removes the note that the log is outdated, if there is one.
     ///
     /// # Errors
     ///
     /// When the file system reports an error.
     pub fn clear_outdated(&self) -> Result<(), Error> {
-        let note = self.outdated_note();
+        let note = self.path_of(RepairNote::Outdated);
         removed(&note, fs::remove_file(&note).and_then(|()| self.sync_names()))
     }
 
@@ -89,14 +70,6 @@ impl DataDir {
         )))
     }
 
-    /// Whether there is a log that is noted as outdated, or whose engine is missing or is noted as
-    /// damaged.
-    #[must_use]
-    pub fn needs_repair(&self) -> bool {
-        let is_noted = self.damage_note().exists() || self.outdated_note().exists();
-        self.has_log && (!self.has_engine || is_noted)
-    }
-
     /// Puts the copy in the engine's place. `fit_log` runs while there is no engine. After a crash,
     /// the engine therefore either matches the log, or is missing and is repaired again.
     ///
@@ -110,8 +83,9 @@ impl DataDir {
         self.clear_outdated()
     }
 
-    /// Removes the copy and the note of damage, unless a crash has interrupted the copy's adoption.
-    /// The former engine always stays. The caller must hold the lock of the log or of the engine.
+    /// Removes the copy and the notes that a member finds again by itself, unless a crash has
+    /// interrupted the copy's adoption. The former engine always stays. The caller must hold the
+    /// lock of the log or of the engine.
     ///
     /// # Errors
     ///
@@ -120,14 +94,21 @@ impl DataDir {
         if !self.engine.exists() && self.former().exists() {
             return Ok(());
         }
-        let (note, copy) = (self.damage_note(), self.copy());
-        removed(&note, fs::remove_file(&note))?;
+        for note in [RepairNote::Damaged, RepairNote::LeftOpen].map(|note| self.path_of(note)) {
+            removed(&note, fs::remove_file(&note))?;
+        }
+        let copy = self.copy();
         removed(&copy, fs::remove_dir_all(&copy))
     }
 
-    /// The text of [`note_damage`](Self::note_damage), if there is that note.
-    pub(crate) fn damage(&self) -> Result<Option<String>, Error> {
-        read_note(&self.damage_note())
+    /// The gravest note that a start has left, and its text.
+    pub(crate) fn note(&self) -> Result<Option<(RepairNote, String)>, Error> {
+        for note in [RepairNote::Outdated, RepairNote::LeftOpen, RepairNote::Damaged] {
+            if let Some(why) = read_note(&self.path_of(note))? {
+                return Ok(Some((note, why)));
+            }
+        }
+        Ok(None)
     }
 
     /// Moves the engine out of its place atomically, if there is one. Returns its new path.
@@ -163,8 +144,12 @@ impl DataDir {
         self.repair().join("former")
     }
 
-    fn outdated_note(&self) -> PathBuf {
-        self.repair().join("outdated")
+    fn path_of(&self, note: RepairNote) -> PathBuf {
+        self.repair().join(match note {
+            RepairNote::Damaged => "damaged",
+            RepairNote::LeftOpen => "left-open",
+            RepairNote::Outdated => "outdated",
+        })
     }
 
     fn refusal_note(&self) -> PathBuf {
@@ -173,10 +158,6 @@ impl DataDir {
 
     fn repair(&self) -> PathBuf {
         self.member.join("repair")
-    }
-
-    fn damage_note(&self) -> PathBuf {
-        self.repair().join("damaged")
     }
 }
 

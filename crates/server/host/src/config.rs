@@ -89,11 +89,17 @@ pub struct Resources {
     /// How many times slower requests may become while background work runs. 1 is the gentlest
     /// value. With 0, background work never waits.
     pub upkeep_slowdown: u32,
+    /// Whether the member is a founder that waits for [`Handle::trust`](crate::Handle::trust).
+    pub distrusts_peers: bool,
 }
 
 impl Default for Resources {
     fn default() -> Self {
-        Self { memory: Memory::unlimited(), upkeep_slowdown: scheduler::DEFAULT_SLOWDOWN }
+        Self {
+            memory: Memory::unlimited(),
+            upkeep_slowdown: scheduler::DEFAULT_SLOWDOWN,
+            distrusts_peers: false,
+        }
     }
 }
 

@@ -10,14 +10,17 @@ use proto::ApplyRule;
 use proto::upgradepb::StatusResponse;
 use raftlog::Identity;
 use state::open::ClusterTransition;
-use state::{Command, Fault, MemberChange, Members, Outcome, Published, TimeToLive, Version};
+use state::{
+    Command, Fault, MemberChange, Members, Outcome, Published, TimeToLive, Verdict, Version,
+};
 use tokio::sync::watch;
 use units::{LeaseId, NodeId, Revision};
 use upkeep::{Event, Introduction, RepairError, UpgradeAction, is_published};
 
+use crate::compat::{Ending, Unrepaired};
 use crate::config::Config;
 use crate::disks::{Defragmented, KeyspaceHash, Pace};
-use crate::error::{Ending, Error, StopReason, Unrepaired};
+use crate::error::{Error, StopReason};
 use crate::latest::LeaderStatus;
 use crate::monitoring::Metrics;
 use crate::requests::{LeaseKeys, Proposer, WatchStream};
@@ -152,14 +155,40 @@ impl Handle {
         self.0.ids.draw()
     }
 
-    /// Proposes a command, and waits until it is applied. Sets the id in the command's header and
-    /// keeps the other fields. If the response would exceed [`state::ANSWER_BYTES_MAX`], the
-    /// command takes effect, and its outcome is [`Outcome::Done`].
+    /// What is wrong with this member, as far as it matters for the need. Only the API knows which
+    /// learners are limited.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn condition(&self, need: lifecycle::Need) -> lifecycle::Condition {
+        lifecycle::Condition {
+            is_out_of_service: self.is_out_of_service(),
+            is_limited_learner: false,
+            journal_refusal: if need.journal { self.journal_refusal() } else { None },
+            // The leader is read only if it is needed, because that takes a lock.
+            lacks_leader: need.leader && self.leading().leadership.leader.is_none(),
+        }
+    }
+
+    /// Like its successor [`execute`](Self::execute). A write above the quota of a prefix is
+    /// refused with [`NoSpace`](state::Refusal::NoSpace).
     ///
     /// # Errors
     ///
     /// When the request is refused, or when its outcome is unknown.
     pub fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, Error>> + Send {
+        let verdict = self.execute(command);
+        async move { Ok(verdict.await?.try_into()?) }
+    }
+
+    /// Proposes a command, and waits until it is applied. Sets the id in the command's header and
+    /// keeps the other fields. If the response would exceed [`state::ANSWER_BYTES_MAX`], the
+    /// command takes effect, and its verdict is [`Verdict::Done`].
+    ///
+    /// # Errors
+    ///
+    /// When the request is refused, or when its outcome is unknown.
+    pub fn execute(&self, command: Command) -> impl Future<Output = Result<Verdict, Error>> + Send {
         let is_urgent = command.lease_revoke.is_some() && self.config().urgent_revocations;
         let urgency = if is_urgent { Urgency::Urgent } else { Urgency::Ordinary };
         self.0.requests.propose(command, urgency, Proposer::AnyLeader)
@@ -442,12 +471,30 @@ impl Handle {
         self.0.shutdown.unless_stopped(known).await.flatten().ok_or(Error::Stopped)
     }
 
+    /// Lets a founder that [distrusts its peers](crate::Resources) follow this one, or all.
+    #[doc(hidden)]
+    pub fn trust(&self, peer: Option<NodeId>) {
+        self.0.answers.queues.post(node::Event::Trust { peer });
+    }
+
+    /// See [`state::Machine::open_for_founder`].
+    #[doc(hidden)]
+    pub fn open_for_founder(&self, version: Version) {
+        self.0.answers.queues.post_request(machine_etcd::Request::OpenForFounder(version));
+    }
+
+    /// Stops the member at once, unless it has stopped before.
+    #[doc(hidden)]
+    pub fn abort(&self, reason: StopReason) {
+        self.0.shutdown.stop(reason);
+    }
+
     /// Waits until the member has stopped, and returns the reason.
     pub async fn stopped(&self) -> StopReason {
         self.0.shutdown.stopped().await
     }
 
-    /// Like [`stopped`](Self::stopped), with the reason as an [`Ending`].
+    /// The released form of [`stopped`](Self::stopped).
     pub async fn ended(&self) -> Ending {
         self.stopped().await.into()
     }

@@ -35,7 +35,7 @@
 //! | `peers` | the transport, its connections, and questions to other members |
 //! | `queues` | the work that waits for the threads, and the callers that wait for answers |
 //! | `latest`, `monitoring` | the newest leader, state and journal fault; all metrics |
-//! | `error` | why a request has failed, and why a member has stopped |
+//! | `error`, `compat` | why a request has failed, and why a member has stopped; released forms |
 //!
 //! # Invariants
 //!
@@ -59,6 +59,7 @@
 //! [`Handle`] is the interface of a running member. A put goes from there through `requests` and
 //! `queues` to `threads`. [`start()`] shows how the jobs are connected.
 
+mod compat;
 mod config;
 mod disks;
 mod error;
@@ -82,13 +83,14 @@ mod threads;
 mod tokens;
 mod upkeep_tasks;
 
+pub use compat::{Ending, Unrepaired};
 pub use config::{CHECKPOINT_BYTES_MIN, Config, Journaling, Resources};
 pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
 pub use disks::{
     AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, OpenJournal, Pace, Scratch,
     SnapshotChunk, join_parallel, send_snapshot_file,
 };
-pub use error::{Ending, Error, StopReason, TimeoutCause, Unrepaired};
+pub use error::{Error, StopReason, TimeoutCause};
 pub use handle::Handle;
 pub use inbox::Inbox;
 pub use latest::LeaderStatus;

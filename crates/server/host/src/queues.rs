@@ -6,7 +6,7 @@ use hosting::{BlockingQueue, Clock, Waiters};
 use machine_etcd::{Answer, EtcdMachine, Request};
 use node::Event;
 use pipeline::{Applier, LogWriter, OrderWork, Orderer, StateWork};
-use state::Outcome;
+use state::Verdict;
 use upkeep::{Upkeep, question};
 
 use self::streams::Streams;
@@ -14,7 +14,7 @@ use crate::error::{Error, StopReason};
 
 /// The answer to a proposal or a read: the outcome of a command, or `None` when the published state
 /// can be read.
-pub(crate) type Reply = Result<Option<Outcome>, Error>;
+pub(crate) type Reply = Result<Option<Verdict>, Error>;
 
 /// The state machine of a member.
 pub(crate) type HostedMachine = EtcdMachine<StopReason>;

@@ -1,6 +1,7 @@
 //! Sends requests to the node, and waits for their answers.
 
 mod answers;
+pub(crate) mod checkpointing;
 pub(crate) mod full_journal;
 mod handover;
 mod leases;
@@ -23,7 +24,7 @@ use pipeline::OrderWork as Work;
 use prost::Message;
 use scheduler::Signal;
 use state::{
-    Command, CommandKind, Level, MemberChange, Members, Outcome, Refusal, cost, encode, needed_by,
+    Command, CommandKind, Level, MemberChange, Members, Refusal, Verdict, cost, encode, needed_by,
 };
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -88,7 +89,7 @@ impl Requests {
         command: Command,
         urgency: Urgency,
         proposer: Proposer,
-    ) -> impl Future<Output = Result<Outcome, Error>> + Send {
+    ) -> impl Future<Output = Result<Verdict, Error>> + Send {
         let (needed, kind) = (needed_by(&command), CommandKind::of(&command));
         let is_early = needed.max(Level::IMPORTED) > self.latest.peek(|state| state.level);
         let proposal = if is_early {
@@ -191,7 +192,7 @@ impl Requests {
             let _is_final = timeout(self.config.request_timeout, self.watchers()).await;
         }
         match outcome? {
-            Outcome::Members(members) => Ok(members),
+            Verdict::Members(members) => Ok(members),
             outcome => unreachable!("expected a change of members, got {outcome:?}"),
         }
     }
@@ -269,7 +270,7 @@ impl Requests {
         ticket: Ticket,
         event: Event,
         began: Instant,
-    ) -> impl Future<Output = Result<Outcome, Error>> + Send {
+    ) -> impl Future<Output = Result<Verdict, Error>> + Send {
         let leaderless = self.latest.leading().leadership.leader.is_none();
         let pending = PendingProposal::new(&self.metrics);
         let sent = self.send(ticket, event);

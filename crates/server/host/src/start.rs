@@ -27,7 +27,7 @@ use self::wiring::Foundation;
 use crate::config::{Config, Journaling, Resources};
 use crate::disks::space::{Space, SpaceLevel};
 use crate::disks::{MeteredEngine, MeteredLog, Pace, Stores};
-use crate::error::{Ending, StopReason};
+use crate::error::{StopReason, io_failure};
 use crate::handle::Handle;
 use crate::inbox::Inbox;
 use crate::latest::Latest;
@@ -77,7 +77,7 @@ pub type MakeConsensus =
 ///
 /// When the log and the engine do not match or cannot be trusted, when the member was removed from
 /// the cluster, or when the program or its parts cannot serve the cluster.
-pub fn start(parts: Parts, config: Config, peers: Vec<Peer>) -> Result<Handle, Ending> {
+pub fn start(parts: Parts, config: Config, peers: Vec<Peer>) -> Result<Handle, StopReason> {
     start_with(parts, config, peers, Resources::default())
 }
 
@@ -91,7 +91,7 @@ pub fn start_with(
     config: Config,
     peers: Vec<Peer>,
     resources: Resources,
-) -> Result<Handle, Ending> {
+) -> Result<Handle, StopReason> {
     launch(parts, config, peers, resources, None)
 }
 
@@ -109,9 +109,11 @@ pub fn start_journaled(
     config: Config,
     resources: Resources,
     journaling: Journaling,
-) -> Result<Handle, Ending> {
+) -> Result<Handle, StopReason> {
     if config.force_new_cluster {
-        return Err(Ending::Unfit("cannot force a new cluster: a journal has no quorum".into()));
+        return Err(StopReason::Unfit(
+            "cannot force a new cluster: a journal has no quorum".into(),
+        ));
     }
     let config = Config {
         hasten_first_election: false,
@@ -130,7 +132,7 @@ fn launch(
     peers: Vec<Peer>,
     resources: Resources,
     journaling: Option<Journaling>,
-) -> Result<Handle, Ending> {
+) -> Result<Handle, StopReason> {
     let Parts { log: mut opened, backend, consensus, transport, inbox, mut space, runtime } = parts;
     let metrics = Arc::new(Metrics::default());
     let backend: Arc<dyn Backend> = Arc::new(MeteredEngine::new(backend, Arc::clone(&metrics)));
@@ -140,12 +142,12 @@ fn launch(
     (config.consensus.id, config.consensus.seed) = (identity.node, entropy());
     (config.state.node, config.watch.seed) = (identity.node, entropy());
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
-        .map_err(|error| StopReason::io("opening the folder for snapshots", &error))?;
+        .map_err(|error| io_failure("opening the folder for snapshots", &error))?;
     let (machine, begin) = open_state(&mut opened, &backend, &*transport, &config, installing)?;
     let published = Arc::clone(machine.published());
     // The file is removed only after `reconcile`. If the start fails before, the next one needs the
     // file to explain why the engine is ahead of the log.
-    spool.installed().map_err(|error| StopReason::io("removing an installed snapshot", &error))?;
+    spool.installed().map_err(|error| io_failure("removing an installed snapshot", &error))?;
     // Until the first check, every disk counts as ample, so this comes before all requests.
     space.check(SpaceLevel::Ample);
 
@@ -163,7 +165,8 @@ fn launch(
     // another start or another member again, so it is drawn like the ids of requests.
     let first_read = ReadTicket(ids.draw());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
-    let mut node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
+    let node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
+    let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
     if let Some(position) = published.floor() {
         node.handle(clock.now(), Event::Floor { position });
     }
@@ -206,7 +209,7 @@ fn open_state(
         return Err(StopReason::Removed);
     }
     if machine.published().open_version().is_some() && !transport.speaks_etcd() {
-        return Err(StopReason::cannot_reach_etcd());
+        return Err(StopReason::NoTransportForEtcd);
     }
     if let Some(reason) = machine.published().out_of_service() {
         if config.force_new_cluster {
@@ -290,9 +293,9 @@ fn reconcile(
 ///
 /// # Panics
 ///
-/// If the log is not new.
+/// If the log has committed entries.
 pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fault> {
-    assert_eq!(opened.last.index.0, 0, "a cluster is founded in an empty log");
+    assert_eq!(opened.hard_state.commit.0, 0, "a cluster is founded in an unused log");
     pipeline::bootstrap(opened, &state::bootstrap(members))
 }
 

@@ -27,6 +27,7 @@
 //! [`Bound`], then [`Listening::serve`].
 
 mod authority;
+mod early;
 mod escaping;
 mod gathering;
 mod guard;
@@ -39,6 +40,7 @@ mod turns;
 mod unread;
 mod workers;
 
+pub use early::Starting;
 pub use guard::Handshaker;
 pub use serve::{Bound, Client, Keepalive, Listening, Options, connections_max, for_all_clients};
 pub use socket::{BindError, IncomingTunnels, Ports, Tunnel};

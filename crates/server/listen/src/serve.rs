@@ -25,6 +25,7 @@ use tower_service::Service;
 use urls::Urls;
 
 use crate::authority::{HEADERS_BYTES_MAX, Tolerant};
+use crate::early::{Starting, until_serving};
 use crate::escaping::Escaping;
 use crate::gathering::{Gathering, TURN_BYTES_MAX};
 use crate::guard::Handshaker;
@@ -175,6 +176,7 @@ pub struct Listening {
     listeners: Vec<(Listener, Encryption)>,
     memory: Option<Memory>,
     spare_bytes: usize,
+    starting: Option<Starting>,
 }
 
 impl Bound {
@@ -211,7 +213,7 @@ impl Bound {
     /// When the system refuses to listen on one of them.
     pub fn listen(self) -> Result<Listening, BindError> {
         let listeners = self.sockets.into_iter().map(Socket::listen).collect::<Result<_, _>>()?;
-        Ok(Listening { listeners, memory: None, spare_bytes: 0 })
+        Ok(Listening { listeners, memory: None, spare_bytes: 0, starting: None })
     }
 }
 
@@ -239,6 +241,12 @@ impl Listening {
     pub fn with_spare(mut self, bytes: usize) -> Self {
         self.spare_bytes = bytes;
         self
+    }
+
+    /// Lets connections wait until the server has started. Their services are made only then.
+    #[must_use]
+    pub fn starting(self, starting: Starting) -> Self {
+        Self { starting: Some(starting), ..self }
     }
 
     /// The first address, with the port that the system chose if the URL has none.
@@ -317,7 +325,9 @@ impl Listening {
             assert!(is_plain || options.guard.is_some(), "a listener with TLS has a guard");
             let (workers, places) = (Arc::clone(&workers), Arc::clone(&places));
             let (requests, reclaimer) = (requests.clone(), reclaimer.clone());
-            let endpoint = Endpoint { listener, encryption, workers, places, requests, reclaimer };
+            let starting = self.starting.clone();
+            let endpoint =
+                Endpoint { listener, encryption, workers, places, requests, reclaimer, starting };
             endpoint.serve(service.clone(), options, stop.clone(), drain)
         });
         serving.collect::<JoinSet<()>>().join_all().await;
@@ -337,6 +347,7 @@ struct Endpoint {
     places: Arc<Semaphore>,
     requests: Requests,
     reclaimer: Option<Reclaimer>,
+    starting: Option<Starting>,
 }
 
 impl Endpoint {
@@ -376,13 +387,20 @@ impl Endpoint {
             let builder = builder(&options, streams.clone());
             let watcher = graceful.watcher();
             let _held = (worker, place, graceful.watcher());
-            let connection = Connection { builder, streams, watcher, holder, _held };
+            let connection = Connection {
+                builder,
+                streams,
+                watcher,
+                holder,
+                starting: self.starting.clone(),
+                _held,
+            };
             // There are two kinds of tasks, so that those without TLS do not reserve memory for it.
             let task = match options.guard.clone() {
                 None => {
                     let client = Client { address: from, ..Client::default() };
-                    let service = service(client, connection.holder.clone());
-                    connections.spawn_on(connection.serve(stream, service), &runtime)
+                    connections
+                        .spawn_on(connection.serve(stream, client, service.clone()), &runtime)
                 }
                 Some(guard) => {
                     let admission = Admission { guard, encryption: self.encryption, from };
@@ -438,6 +456,7 @@ struct Connection {
     streams: Streams,
     watcher: Watcher,
     holder: Option<Holder>,
+    starting: Option<Starting>,
     /// The connection's thread, its permit, and a value for which a stopping listener waits. All
     /// are released when the connection has ended.
     _held: (Key, OwnedSemaphorePermit, Watcher),
@@ -473,14 +492,12 @@ impl Connection {
             };
             if !uses_tls {
                 let client = Client { address: from, ..Client::default() };
-                let service = service(client, self.holder.clone());
-                return self.serve(stream, service).await;
+                return self.serve(stream, client, service).await;
             }
         }
         if let Some((stream, certificate)) = guard.admit(stream, from, stop).await {
             let client = Client { address: from, certificate, is_secure: true };
-            let service = service(client, self.holder.clone());
-            self.serve(stream, service).await;
+            self.serve(stream, client, service).await;
         }
     }
 
@@ -488,14 +505,17 @@ impl Connection {
     async fn serve<S, B>(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        service: S,
+        client: Client,
+        service: impl Fn(Client, Option<Holder>) -> S,
     ) where
         S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let Self { mut builder, streams, watcher, holder, _held } = self;
+        let Self { mut builder, streams, watcher, holder, starting, _held } = self;
+        let Some(stream) = until_serving(starting, stream).await else { return };
+        let service = service(client, holder.clone());
         let outgoing = Gathering::new(stream).reporting_to(holder.clone());
         builder.http1().timer(HeadTimer::new(outgoing.clone()));
         let unread = streams.unread();

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
 use hyper::{Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
+use lifecycle::survey::{Finding, Surveyed};
+use lifecycle::{Membership, Notice};
 use state::Member;
+use tls::http1::Connection;
 use tls::{Connector, innermost};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinSet;
 use tokio::time;
 use tower_service::Service;
 use units::{ClusterId, NodeId};
@@ -21,26 +21,33 @@ use urls::{Scheme, Target, Url};
 
 use crate::Config;
 use crate::parts::TransportPart;
-use crate::survey::{Finding, Surveyed};
 
 /// Limit of an answer, in bytes. It has room for thousands of members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-
-/// The list of members, as another member returns it.
-#[derive(Clone, Debug)]
-pub(crate) struct Membership {
-    pub(crate) cluster: ClusterId,
-    pub(crate) members: Vec<Member>,
-}
 
 /// The cluster whose members count in a survey.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "transport-etcd"), expect(dead_code, reason = "nothing probes"))]
 pub(crate) enum Expected {
-    Any,
     Id(ClusterId),
     /// A cluster that has at least one of these members.
     WithOneOf(Vec<NodeId>),
+}
+
+impl Expected {
+    pub(crate) fn one_of(members: &[Member]) -> Self {
+        Self::WithOneOf(members.iter().map(|member| NodeId(member.id)).collect())
+    }
+}
+
+/// The text with which a member answers all requests of its peers. They compare it.
+pub(crate) fn text_of(notice: Notice) -> &'static str {
+    match notice {
+        Notice::Starting => "etcdd has not started yet",
+        Notice::Waiting => "etcdd waits for the other members before its conversion",
+        Notice::Closing => "etcdd converts its directory for a closed cluster",
+        Notice::Opening => "etcdd converts its directory for an open cluster",
+    }
 }
 
 /// How to connect to other members.
@@ -52,6 +59,8 @@ pub(crate) struct Reach<'a> {
     pub(crate) transport: &'a dyn TransportPart,
     pub(crate) tls: &'a tls::Settings,
     pub(crate) local_address: Option<IpAddr>,
+    /// How long a member may take to answer.
+    pub(crate) timeout: Duration,
 }
 
 impl<'a> Reach<'a> {
@@ -64,7 +73,7 @@ impl<'a> Reach<'a> {
         let connector = Connector::new(tls, &[b"http/1.1"])
             .with_connect_timeout(config.connect_timeout())
             .with_local_address(local_address);
-        Self { connector, transport, tls, local_address }
+        Self { connector, transport, tls, local_address, timeout: config.connect_timeout() }
     }
 }
 
@@ -73,12 +82,11 @@ pub(crate) async fn programs(
     members: Vec<Member>,
     expected: &Expected,
     reach: &Reach<'_>,
-    timeout: Duration,
 ) -> Vec<Surveyed> {
     let mut probes = Vec::new();
     for member in members {
         probes.push(async move {
-            let finding = probe(&member.peer_urls, expected, reach, timeout).await;
+            let finding = probe(&member.peer_urls, expected, reach, reach.timeout).await;
             Surveyed { member, finding }
         });
     }
@@ -86,20 +94,26 @@ pub(crate) async fn programs(
 }
 
 /// Asks one member after the other for the list of members. Returns `None` if none of them has one.
-pub(crate) async fn membership(
-    urls: &[Url],
-    reach: &Reach<'_>,
-    timeout: Duration,
-) -> Option<Membership> {
+pub(crate) async fn membership(urls: &[Url], reach: &Reach<'_>) -> Option<Membership> {
     for url in urls {
-        let answer = time::timeout(timeout, members_of(url, reach)).await;
-        match answer.unwrap_or_else(|_| Err(format!("{url}: no answer within {timeout:?}"))) {
+        match members_of(url, reach).await {
             Ok(found) if !found.members.is_empty() => return Some(found),
             // A member that has not joined its cluster yet has an empty list.
             Ok(_) => {}
             Err(error) => {
                 tracing::warn!("address" = %url, "error" = error, "failed to get cluster response");
             }
+        }
+    }
+    None
+}
+
+/// The list of members that this one has; `None` if it does not answer, or has no list yet.
+pub(crate) async fn list_of(member: &Member, reach: &Reach<'_>) -> Option<Membership> {
+    for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
+        match members_of(&url, reach).await {
+            Ok(found) => return Some(found).filter(|found| !found.members.is_empty()),
+            Err(error) => tracing::debug!("error" = error, "failed to get cluster response"),
         }
     }
     None
@@ -116,19 +130,22 @@ async fn probe(
     if reach.transport.speaks_etcd() {
         use transport_etcd::{ExpectedCluster, ProbeError, Prober};
 
-        use crate::notice::{CLOSING, OPENING, WAITING};
-
         let expected = match expected {
-            Expected::Any => ExpectedCluster::Any,
             Expected::Id(id) => ExpectedCluster::Id(*id),
             Expected::WithOneOf(ids) => ExpectedCluster::WithOneOf(ids.clone()),
         };
         let prober = Prober::new(reach.tls, timeout, reach.local_address).expecting(expected);
         return match prober.probe(urls).await {
             Ok(probed) => Finding::Runs(probed.program, probed.cluster_version),
-            Err(ProbeError::Unavailable(notice)) if notice == WAITING => Finding::Waiting,
-            Err(ProbeError::Unavailable(notice)) if notice == CLOSING => Finding::Closing,
-            Err(ProbeError::Unavailable(notice)) if notice == OPENING => Finding::Opening,
+            Err(ProbeError::Unavailable(notice)) if notice == text_of(Notice::Waiting) => {
+                Finding::Waiting
+            }
+            Err(ProbeError::Unavailable(notice)) if notice == text_of(Notice::Closing) => {
+                Finding::Closing
+            }
+            Err(ProbeError::Unavailable(notice)) if notice == text_of(Notice::Opening) => {
+                Finding::Opening
+            }
             Err(ProbeError::Absent(why) | ProbeError::Unavailable(why)) => Finding::Absent(why),
             Err(error) => Finding::Failed(error.to_string()),
         };
@@ -155,7 +172,9 @@ async fn version_of_etcd(url: &Url, reach: &Reach<'_>) -> Result<String, String>
 }
 
 async fn members_of(url: &Url, reach: &Reach<'_>) -> Result<Membership, String> {
-    let (answer, cluster) = page(url, "/members", reach).await?;
+    let answer = time::timeout(reach.timeout, page(url, "/members", reach)).await;
+    let silent = |_| format!("{url}: no answer within {:?}", reach.timeout);
+    let (answer, cluster) = answer.map_err(silent)??;
     let cluster = cluster.ok_or("the answer has no header x-etcd-cluster-id")?;
     let members = serde_json::from_slice(&answer).map_err(described)?;
     Ok(Membership { cluster, members })
@@ -196,17 +215,14 @@ async fn get(
     url: &Url,
     path: &str,
 ) -> Result<(Bytes, Option<ClusterId>), String> {
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(described)?;
-    // The set ends the connection's task when this function returns.
-    let mut connections = JoinSet::new();
-    connections.spawn(connection);
     let request = Request::get(path)
         .header(header::HOST, url.address())
         .header(header::CONNECTION, "close")
-        .body(Empty::<Bytes>::new())
+        .body(String::new())
         .map_err(described)?;
-    let answer = sender.send_request(request).await.map_err(described)?;
+    let connection = Connection::over(TokioIo::new(stream)).await.map_err(described)?;
+    let answer = connection.exchange(request, ANSWER_BYTES_MAX).await;
+    let answer = answer.map_err(|error| innermost(&*error))?;
     if answer.status() != StatusCode::OK {
         return Err(format!("{url}{path}: unexpected http status {}", answer.status()));
     }
@@ -215,9 +231,7 @@ async fn get(
         .get("x-etcd-cluster-id")
         .and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok())
         .map(ClusterId);
-    let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX);
-    let body = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
-    Ok((body, cluster))
+    Ok((answer.into_body(), cluster))
 }
 
 fn described(error: impl Error + 'static) -> String {

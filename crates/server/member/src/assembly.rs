@@ -4,12 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use axum::Router;
+use config::build_info::RELEASE;
 use datadir::{JournalPart, Journals};
 use host::Handle;
 
-use crate::build_info::RELEASE;
-use crate::parts::ChosenParts;
-use crate::repair::Restart;
+use crate::plan::Settled;
+use crate::serving::Routes;
 use crate::{BadConfig, Config, Error, Member, Parts};
 
 /// What a member is assembled from: the available parts, and the routes that it serves besides
@@ -22,9 +22,6 @@ pub struct Assembly {
     pub(crate) commands: &'static [(&'static str, &'static str)],
     pub(crate) release: &'static str,
 }
-
-/// Creates the additional routes from the member's handle.
-pub(crate) type Routes = Box<dyn FnOnce(&Handle) -> Router + Send>;
 
 impl Assembly {
     /// The parts that are compiled in, and etcd's API alone.
@@ -86,18 +83,19 @@ impl Assembly {
     ///
     /// Every error that prevents the start. The member has not changed any data of other programs.
     pub async fn start(self, config: Config) -> Result<Member, Error> {
-        Member::assemble(self.settle(config)?).await
+        let (settled, routes) = self.settle(config)?;
+        Member::assemble(settled, routes).await.map_err(|end| end.error)
     }
 
     /// Chooses the parts, and adapts the configuration to them.
-    pub(crate) fn settle(self, config: Config) -> Result<Settled, BadConfig> {
+    pub(crate) fn settle(self, config: Config) -> Result<(Settled, Option<Routes>), BadConfig> {
         check_front_ends(&config)?;
         let (config, mut chosen) = self.parts.settle(config)?;
         if let Some(journal) = &config.cluster.journal {
             chosen.journal = Some(self.journals.connector(&journal.location)?);
         }
         let Self { routes, release, .. } = self;
-        Ok(Settled { config, chosen, routes, restart: Restart::default(), release })
+        Ok((Settled { config, chosen, release }, routes))
     }
 }
 
@@ -123,25 +121,14 @@ fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Resul
     Ok(())
 }
 
-/// The configuration, the chosen parts and the routes of a member, after all checks.
-pub(crate) struct Settled {
-    pub(crate) config: Config,
-    pub(crate) chosen: ChosenParts,
-    pub(crate) routes: Option<Routes>,
-    pub(crate) restart: Restart,
-    pub(crate) release: &'static str,
-}
-
-impl Settled {
-    /// The same for another start; `None` if it has routes, because they can be made only once.
-    pub(crate) fn again(&self) -> Option<Self> {
-        self.routes.is_none().then(|| Self {
-            config: self.config.clone(),
-            chosen: self.chosen.clone(),
-            routes: None,
-            restart: self.restart.clone(),
-            release: self.release,
-        })
+impl Member {
+    /// Starts a member as the program does; see [`Assembly::start`].
+    ///
+    /// # Errors
+    ///
+    /// Every error that prevents the start. The member has not changed any data of other programs.
+    pub async fn start(config: Config) -> Result<Self, Error> {
+        Assembly::usual().start(config).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Assembles a member of a cluster from a configuration, and runs it.
 //!
 //! ```text
-//!   arguments, environment ──► Config ──► parts, DataDir, origin ──► assemble ──► Member
+//!   arguments, environment ──► Config ──► parts, DataDir, Lifecycle ──► start ──► Member
 //!                                       peer port: transport, pages ◄──┤
 //!                          client port: front ends, once joined     ◄──┘
 //! ```
@@ -23,45 +23,42 @@
 //!
 //! # Where to start
 //!
-//! [`run()`], the program's entry point, then [`Member`] and `parts.rs`. `front_ends.rs` has the
-//! front ends that features choose. The crate `server` offers this crate with all of them.
+//! [`run()`], the program's entry point, then [`Member`]. The crate `server` offers this crate with
+//! all front ends. A module imports only modules in the rows below its own.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `program` | arguments, signals, the log, and exit codes |
+//! | `assembly`, `member`, `conversion` | what other programs use |
+//! | `start` | the effects of [`lifecycle::start`], which decides how a member starts |
+//! | `serving` | the servers, and the front ends that features choose |
+//! | `plan` | makes the parts from the configuration |
+//! | `ask`, `security`, `failure` | questions to peers over HTTP; TLS; why a member ends |
+//! | `parts` | the available parts |
 
-mod adoption;
 mod ask;
-mod assemble;
 mod assembly;
-mod bootstrap;
-mod build_info;
-mod config;
 mod conversion;
-mod corruption;
-mod diagnostics;
-mod discovery;
-mod error;
-mod front_ends;
-mod log;
+mod failure;
 mod member;
-mod notice;
-mod notify;
 mod parts;
-mod repair;
-mod run;
+mod plan;
+mod program;
 mod security;
+mod serving;
 mod start;
-mod survey;
 
 pub use self::member::Member;
 pub use assembly::Assembly;
 pub use config::{
     AutoCompaction, BadConfig, ClusterConfig, ClusterState, CompactionSteps, Config,
-    DiagnosticsConfig, HttpConfig, JournalConfig, LeaseCheckpoints, TracingConfig,
+    DiagnosticsConfig, Error, HttpConfig, JournalConfig, LeaseCheckpoints, TracingConfig,
 };
 pub use conversion::Conversion;
 pub use datadir::{
     Choices, Converted, EnginePart, JournalConnector, JournalLocation, JournalPart, LogPart,
     LogSite, Progress, Step, raise_descriptors_max,
 };
-pub use error::Error;
 pub use host::{Handle, Unrepaired};
 pub use listen::Keepalive;
 pub use parts::{
@@ -70,7 +67,7 @@ pub use parts::{
 };
 #[cfg(feature = "profile")]
 pub use profile::ProfiledAllocator;
-pub use run::{run, run_of, run_service};
+pub use program::{run, run_of, run_service};
 /// The TLS settings in [`Config`] and [`TransportSite`].
 pub use tls;
 /// The URLs that a [`TransportPart`] connects to.

@@ -24,7 +24,7 @@ pub use self::transport::{
 };
 
 use crate::Config;
-use crate::config::BadConfig;
+use config::BadConfig;
 
 /// The available parts of a member. If the configuration names no part of a kind, the first one is
 /// chosen.

@@ -82,27 +82,6 @@ impl Security {
             );
         }
     }
-
-    /// Only the settings for connections between peers. Makes the certificate if it is missing.
-    pub(crate) fn peer_settings(
-        config: &Config,
-        transport: &dyn TransportPart,
-    ) -> Result<tls::Settings, Error> {
-        Side::of_peers(config, transport).effective(config)
-    }
-
-    /// Only the acceptor for peers, with [these settings](Self::peer_settings).
-    pub(crate) fn peer_acceptor(
-        config: &Config,
-        settings: &tls::Settings,
-    ) -> Result<Option<Acceptor>, Error> {
-        if !config.listen_peer_urls.iter().any(Url::is_secure) {
-            return Ok(None);
-        }
-        let acceptor = Acceptor::new(settings, &PROTOCOLS);
-        acceptor.config().map_err(Error::Tls)?;
-        Ok(Some(acceptor))
-    }
 }
 
 impl<'a> Side<'a> {

@@ -130,44 +130,20 @@ struct ProxyList {
 
 #[async_trait]
 impl Cluster for ProxyList {
+    services::forward! {
+        upstream;
+        member_add(pb::MemberAddRequest) -> pb::MemberAddResponse;
+        member_remove(pb::MemberRemoveRequest) -> pb::MemberRemoveResponse;
+        member_update(pb::MemberUpdateRequest) -> pb::MemberUpdateResponse;
+        member_promote(pb::MemberPromoteRequest) -> pb::MemberPromoteResponse;
+    }
+
     async fn member_list(
         &self,
         _: &Caller,
         _: pb::MemberListRequest,
     ) -> Result<pb::MemberListResponse, Status> {
         Ok(pb::MemberListResponse { header: None, members: self.proxies.list().await })
-    }
-
-    async fn member_add(
-        &self,
-        caller: &Caller,
-        request: pb::MemberAddRequest,
-    ) -> Result<pb::MemberAddResponse, Status> {
-        self.upstream.member_add(caller, request).await
-    }
-
-    async fn member_remove(
-        &self,
-        caller: &Caller,
-        request: pb::MemberRemoveRequest,
-    ) -> Result<pb::MemberRemoveResponse, Status> {
-        self.upstream.member_remove(caller, request).await
-    }
-
-    async fn member_update(
-        &self,
-        caller: &Caller,
-        request: pb::MemberUpdateRequest,
-    ) -> Result<pb::MemberUpdateResponse, Status> {
-        self.upstream.member_update(caller, request).await
-    }
-
-    async fn member_promote(
-        &self,
-        caller: &Caller,
-        request: pb::MemberPromoteRequest,
-    ) -> Result<pb::MemberPromoteResponse, Status> {
-        self.upstream.member_promote(caller, request).await
     }
 }
 

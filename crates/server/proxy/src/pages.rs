@@ -4,23 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::{Request, StatusCode, Uri, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use axum::{BoxError, Router};
 use bytes::Bytes;
 use client::{Client, Get, Reason, Watch};
 use grpc::Grpc;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
 use layers::Counters;
 use metrics::{Page, add_process};
 use port::{failure, page};
 use serde_json::Value;
-use tls::{Connector, innermost};
-use tokio::task::JoinSet;
+use tls::{Connector, http1, innermost};
 use tokio::time::timeout;
-use tower_service::Service;
 use tracing::warn;
 use urls::Target;
 
@@ -113,23 +109,12 @@ async fn cluster_metrics(State(pages): State<Arc<Pages>>) -> Response {
 
 async fn fetch(pages: &Pages, endpoint: &str) -> Result<Bytes, BoxError> {
     let Target { uri, socket } = Target::parse(endpoint, pages.has_tls)?;
-    let uri: Uri = uri.parse()?;
-    let host = uri.authority().ok_or("the endpoint has no host")?.to_string();
-    let mut connector = pages.connector.clone();
-    if let Some(path) = socket {
-        connector = connector.with_unix_socket(path);
-    }
-    let stream = connector.call(uri).await?;
-    let (mut sender, connection) = http1::handshake(stream).await?;
-    // The set ends the connection's task when this function returns.
-    let mut tasks = JoinSet::new();
-    tasks.spawn(connection);
-    let request = Request::get("/metrics").header(header::HOST, host).body(Empty::<Bytes>::new())?;
-    let answer = sender.send_request(request).await?;
+    let connector = pages.connector.clone();
+    let answer = http1::get(connector, (&uri, socket), "/metrics", METRICS_BYTES_MAX).await?;
     if answer.status() != StatusCode::OK {
         return Err(format!("unexpected http status {}", answer.status()).into());
     }
-    Ok(Limited::new(answer.into_body(), METRICS_BYTES_MAX).collect().await?.to_bytes())
+    Ok(answer.into_body())
 }
 
 async fn proxy_metrics(State(pages): State<Arc<Pages>>) -> Response {

@@ -81,10 +81,10 @@ impl Renewals {
         self.promotions.entry(term).or_insert((node, now));
     }
 
-    /// A member that has applied an entry of this term answers a keep-alive.
+    /// A member that has applied an entry of this term renews a lease.
     ///
     /// A leader that was paused can do so long after its successor's promotion. That promises
-    /// nothing, because only `host` checks a leadership against the clock.
+    /// nothing, because it answers only after a quorum has confirmed its leadership.
     pub(crate) fn renewed(&mut self, now: Time, by: (NodeId, Term), grant: Grant, ttl_s: i64) {
         for command in self.under_way.values_mut() {
             if command.proposer == by.0 && command.leases.contains(&grant.0) {
@@ -136,6 +136,11 @@ impl Renewals {
             ))),
             None => Ok(()),
         }
+    }
+
+    /// Whether the leader of a later term was promoted in this time.
+    pub(crate) fn is_succeeded_during(&self, term: Term, time: &std::ops::Range<Time>) -> bool {
+        self.successions(term).any(|at| time.contains(&at))
     }
 
     fn has_led(&self, (node, term): (NodeId, Term)) -> bool {

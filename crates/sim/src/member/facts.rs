@@ -11,6 +11,8 @@ use crate::checks::Violation;
 
 /// An action of a member.
 pub(crate) enum Fact {
+    /// As the leader of this term, it answers a keep-alive without asking a quorum.
+    AnswersRenewal(Term),
     /// It applied entries.
     Applied(Applied),
     /// As the leader, it committed up to this index, in this configuration.

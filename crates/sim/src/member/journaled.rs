@@ -5,8 +5,7 @@ use std::mem;
 use raftlog::memory;
 use units::{HardState, Index, Time};
 
-use super::Member;
-use crate::machine::Machine;
+use super::{Loaded, Member};
 use crate::parameters::Parameters;
 use crate::stop::MemberStop;
 
@@ -15,6 +14,7 @@ impl Member {
     /// state that was synced.
     pub(crate) fn inherit(&mut self, former: &mut Self) {
         mem::swap(&mut self.disk, &mut former.disk);
+        self.place = former.place;
         let witness = HardState { commit: Index(0), ..former.durable.hard_state() };
         self.durable.given(&[], Some(witness));
         self.durable.synced();
@@ -27,8 +27,7 @@ impl Member {
         run: (u64, &Parameters),
     ) -> Result<(), MemberStop> {
         assert_eq!(self.incarnation, 0, "each start has a new ID");
-        self.incarnation += 1;
-        let machine = Machine::open((self.id, self.program.level), &self.disk, run.1)?;
+        let machine = self.open_engine(run.1)?;
         let (applied, disk) = (machine.0.applied(), memory::Disk::new());
         let mut log = disk.create(self.identity())?.log;
         log.append(&[], Some(self.durable.hard_state()))?;
@@ -37,7 +36,7 @@ impl Member {
         let opened = disk.open()?;
         let start = consensus::Start::of(&opened, &applied);
         let start = start.expect("the log begins at the engine's position");
-        self.run(now, (opened, machine), start, run);
+        self.run(now, Loaded { log: opened, machine, start }, run, false);
         Ok(())
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{JournalEffect, JournalEvent, Limits, Role};
+use lifecycle::StopReason;
 use machine_etcd::{
     Context, Effect as MachineEffect, EtcdMachine, Request, run_upkeep, upkeep_event,
 };
@@ -55,6 +56,7 @@ pub(crate) struct Running {
     applier: ThreadQueue<Applier<SimulatedMachine>>,
     pub(crate) upkeep: Option<RunningUpkeep>,
     pub(crate) distorter: Distorter,
+    pub(crate) stalls: lifecycle::Stalls,
     pub(crate) pacer: Arc<SimulatedPacer>,
     /// The log's owner during a sync, and the events that it reports after the sync.
     syncing: Option<(LogWriter, Vec<Event>)>,
@@ -76,6 +78,7 @@ struct Surroundings {
     /// Until this time, the state machine's thread does no background work.
     rests_until: Time,
     leads: Option<Term>,
+    knows_leader: bool,
     /// The leases of keep-alives that wait for an answer.
     renewing: BTreeMap<Ticket, i64>,
     /// The snapshot that the engine is installing, or that the log has not installed yet.
@@ -96,6 +99,7 @@ impl Surroundings {
             woken: BTreeSet::new(),
             rests_until: now,
             leads: None,
+            knows_leader: false,
             renewing: BTreeMap::new(),
             installs: None,
             spooled: BTreeMap::new(),
@@ -123,6 +127,7 @@ pub(super) struct Options<'a> {
     pub(super) seed: u64,
     pub(super) program: CommonVersion,
     pub(super) binds: bool,
+    pub(super) distrusts: bool,
     pub(super) parameters: &'a Parameters,
 }
 
@@ -161,6 +166,7 @@ impl Running {
         let (reader, log) = (opened.log.reader(), opened.log);
         let log = RecordingLog { log, facts: facts.clone() };
         let node = Node::new(config, begin, Box::new(consensus));
+        let node = if options.distrusts { node.distrusting() } else { node };
         let mut node = if options.binds { node } else { node.without_binding() };
         if let Some(position) = state.published().floor() {
             node.handle(now, Event::Floor { position });
@@ -175,6 +181,7 @@ impl Running {
             upkeep,
             pacer,
             distorter: Distorter::default(),
+            stalls: lifecycle::Stalls::new(consensus_config(id, seed, parameters).heartbeat),
             orderer: ThreadQueue::new(Orderer::new(node).gathering_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
             applier: ThreadQueue::new(Applier::new(applied_to)),
@@ -401,6 +408,10 @@ impl Running {
         self.handle(Event::SnapshotReceived { from, header, spool })
     }
 
+    pub(crate) fn knows_leader(&self) -> bool {
+        self.outside().knows_leader
+    }
+
     /// Renews a lease for a client.
     pub(crate) fn keep_alive(&mut self, ticket: Ticket, lease: i64) {
         self.outside().renewing.insert(ticket, lease);
@@ -509,6 +520,11 @@ impl Running {
         if let Renewal::Renewed { ttl_s } = renewal {
             self.facts.note(Fact::Note("lease renewed"));
             self.facts.note(Fact::LeaseRenewed { at: self.moment(), lease, ttl_s });
+            let (now, leads) = (self.now(), self.leads_term());
+            if let Some(stalls) = self.stalls.unconfirmed(now) {
+                return self.request(MemberEffect::ConfirmLeadership { renewal: ticket, stalls });
+            }
+            leads.into_iter().for_each(|term| self.facts.note(Fact::AnswersRenewal(term)));
         }
         self.request(MemberEffect::Renewed(ticket));
     }
@@ -570,13 +586,23 @@ impl Environment for Running {
             Effect::Journal(effect) => self.request(MemberEffect::Journal(effect)),
             Effect::Leadership(leadership) => {
                 let leads = leadership.role == Role::Leader;
+                self.outside().knows_leader = leadership.leader.is_some();
                 self.outside().leads = leads.then_some(leadership.term);
                 if !leads {
                     self.facts.note(Fact::Follows);
                 }
             }
             Effect::LeaderReady { term } => self.facts.note(Fact::Ready(self.moment(), term)),
-            Effect::Outdated { .. } => return Err(MemberStop::Outdated),
+            Effect::ForeignHistory { leader, committed, seen } => {
+                let reason = StopReason::ForeignHistory { leader, committed, seen };
+                return Err(Violation(reason.to_string()).into());
+            }
+            Effect::Outdated { leader, index } => {
+                return Err(MemberStop::Outdated(StopReason::LostAcknowledgedEntries {
+                    leader,
+                    index,
+                }));
+            }
             Effect::ReadLog { first, last, bytes_max } => {
                 self.request(MemberEffect::ReadLog { first, last, bytes_max });
             }
@@ -592,8 +618,9 @@ impl Environment for Running {
                 self.outside().installs = None;
                 self.facts.note(Fact::InstallEnds);
             }
-            // Upkeep has the status. Leadership is not checked against this member's clock.
-            Effect::StatusReported { .. } | Effect::TimersHandled(_) => {}
+            // Upkeep has the status.
+            Effect::StatusReported { .. } => {}
+            Effect::TimersHandled(now) => _ = self.stalls.timers_handled(now),
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use proto::authpb::Permission;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthenticateResponse};
 use state::auth::{Auth, Caller, ROOT, Refusal};
-use state::{Command, Outcome};
+use state::{Command, Verdict};
 use units::Index;
 
 use super::within;
@@ -38,7 +38,7 @@ impl Default for Users {
 
 impl Users {
     /// Executes a login, or a change of users or roles.
-    pub(super) fn run(&mut self, index: Index, command: &Command) -> Result<Outcome, Refusal> {
+    pub(super) fn run(&mut self, index: Index, command: &Command) -> Result<Verdict, Refusal> {
         if let Some(request) = &command.authenticate {
             if !self.is_enabled {
                 return Err(Refusal::NotEnabled);
@@ -47,13 +47,13 @@ impl Users {
             known.ok_or(Refusal::LoginFailed)?;
             let token = format!("{}.{index}", request.simple_token);
             let response = AuthenticateResponse { token, ..AuthenticateResponse::default() };
-            return Ok(Outcome::Authenticate(response));
+            return Ok(Verdict::Authenticate(response));
         }
         self.check_root(command.header.as_ref().map_or("", |header| header.username.as_str()))?;
         let has_changed = self.change(command)?;
         // As in etcd, enabling authentication is the only change that does not count.
         self.revision += u64::from(has_changed && command.auth_enable.is_none());
-        Ok(Outcome::Done)
+        Ok(Verdict::Done)
     }
 
     /// Whether the command would lead to other users, roles or permissions.

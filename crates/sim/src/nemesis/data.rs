@@ -14,6 +14,7 @@ use crate::checks::upkeep::Likeness;
 use crate::engine::{HEADS, with_wrong_value};
 use crate::kinds::FaultKind;
 use crate::machine::Records;
+use crate::member::Member;
 use crate::member::Quarantine;
 use crate::member::distortion::Distortion;
 use crate::member::running::Running;
@@ -97,7 +98,12 @@ impl World {
     }
 
     fn may_impair(&self, id: NodeId) -> bool {
-        let others = self.members.values().filter(|it| it.id != id && it.is_impaired()).count();
+        // A founder that joins by mistake has no entries until it has had a leader.
+        let founders = self.founders();
+        let is_blank = |it: &Member| it.durable.hard_state().commit.0 == 0;
+        let lacks_data =
+            |it: &&Member| it.is_impaired() || founders.contains(&it.id) && is_blank(it);
+        let others = self.members.values().filter(|it| it.id != id).filter(lacks_data).count();
         others < self.newest().voters.len().saturating_sub(1) / 2
     }
 
@@ -121,11 +127,24 @@ impl World {
         Ok(false)
     }
 
+    /// Empties a member's directory. If all other founders know that it has run, its start must
+    /// find that out. Otherwise the operator leaves an empty log, which a start repairs.
     pub(crate) fn lose_directory(&mut self, id: NodeId) -> Result<(), Violation> {
+        let mut is_known = self.founders().contains(&id) && self.members[&id].quarantine.is_none();
+        for peer in self.founders() {
+            self.with_member(peer, |running, _| running.sync_engine())?;
+            let listed =
+                self.published_at(peer).and_then(|it| it.members.current.get(&id).cloned());
+            is_known &= listed.is_some_and(|member| !member.client_urls.is_empty());
+        }
         self.log.add(self.now, || format!("the directory of {id} is emptied"));
         self.crash(id)?;
         let member = self.member(id);
-        member.disk.lose_directory();
+        member.disk.empty();
+        member.is_emptied = is_known;
+        if !is_known {
+            member.disk.lose_engine();
+        }
         member.forget();
         member.quarantine = None;
         Ok(())

@@ -1,10 +1,13 @@
 //! Membership changes, as an operator requests them.
 
+use std::time::Duration;
+
+use lifecycle::changes::ChangeRules;
 use node::Event;
 use state::MemberChange;
 use units::NodeId;
 
-use crate::checks::Violation;
+use crate::checks::{Violation, ensure};
 use crate::kinds::FaultKind;
 use crate::member::described;
 use crate::world::World;
@@ -21,11 +24,8 @@ impl World {
             conf_state.voters.iter().chain(&conf_state.learners).copied().collect();
         let change = match kind {
             FaultKind::AddMember | FaultKind::AddLearner if self.ids().len() < MEMBERS_MAX => {
-                let id = self.unused_id();
-                self.make(id);
-                self.start(id)?;
                 let is_learner = kind == FaultKind::AddLearner;
-                MemberChange::Add(state::Member { is_learner, ..described(id) })
+                MemberChange::Add(state::Member { is_learner, ..described(self.unused_id()) })
             }
             FaultKind::Promote if !conf_state.learners.is_empty() => {
                 MemberChange::Promote { id: *self.nemesis.pick(&conf_state.learners) }
@@ -35,11 +35,37 @@ impl World {
             }
             _ => return Ok(false),
         };
+        if !self.is_safe(by, &change)? {
+            self.note("change of members rejected");
+            return Ok(false);
+        }
+        if let MemberChange::Add(member) = &change {
+            self.make(NodeId(member.id));
+            self.start(NodeId(member.id))?;
+        }
         self.propose_change(by, &change)?;
         // A script does not always wait for one change before it requests the next.
         if self.nemesis.permille(300) {
             self.change(kind, by)?;
         }
+        Ok(true)
+    }
+
+    /// Whether this member accepts the change. A quorum of the new voters must then run, unless a
+    /// single voter adds a second one.
+    fn is_safe(&self, by: NodeId, change: &MemberChange) -> Result<bool, Violation> {
+        let is_strict = self.parameters.starts.is_strict;
+        let rules = ChangeRules { is_strict, members_max: None, members_register: false };
+        let members = self.published_at(by).expect("the member runs").members.clone();
+        let connected_for = |id| (id == by || self.is_connected(by, id)).then_some(Duration::MAX);
+        if rules.check(change, &members, connected_for).is_err() {
+            return Ok(false);
+        }
+        let voters = members.current.iter().filter(|(_, member)| !member.is_learner);
+        let up = voters.filter(|(id, _)| self.members[id].is_up()).count();
+        let adds_voter = matches!(change, MemberChange::Add(member) if !member.is_learner);
+        let keeps_quorum = !adds_voter || members.voters() <= 1 || 2 * up > members.voters() + 1;
+        ensure!(keeps_quorum || !is_strict, "{by} adds a voter while only {up} voters run");
         Ok(true)
     }
 

@@ -177,7 +177,7 @@ impl World {
         Ok(())
     }
 
-    fn is_connected(&self, id: NodeId, peer: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, id: NodeId, peer: NodeId) -> bool {
         self.members[&peer].is_up()
             && self.network.carries(id, peer)
             && self.network.carries(peer, id)

@@ -26,6 +26,7 @@ impl World {
         let Self { checks, members, parameters, .. } = self;
         let member = members.get_mut(&id).expect("the member exists");
         match fact {
+            Fact::AnswersRenewal(term) => self.check_renewal(id, term)?,
             Fact::Applied(applied) => self.check_applied(id, &applied)?,
             Fact::Committed { index, term, conf_state } => {
                 let holds = |id: &NodeId, position: Position| {
@@ -75,6 +76,10 @@ impl World {
             Fact::Synced => member.durable.synced(),
             Fact::Violates(violation) => return Err(violation.into()),
             Fact::Written { mut previous, entries, hard_state } => {
+                if member.is_emptied && entries.iter().any(|entry| entry.term > Term(1)) {
+                    let words = format!("{id} has lost its directory, and follows a leader");
+                    return Err(Violation(words).into());
+                }
                 for entry in &entries {
                     checks.written(previous, entry)?;
                     previous = Some(entry.term);
@@ -98,6 +103,19 @@ impl World {
                 lives.renewed(at.now, *lease, left_s.unwrap_or(known.ttl_s + GRACE_S));
             }
         }
+    }
+
+    /// A leader that was replaced during a pause must not answer a keep-alive by itself.
+    fn check_renewal(&self, id: NodeId, term: Term) -> Result<(), Violation> {
+        let pause =
+            self.members[&id].long_pause.clone().filter(|_| self.parameters.has_true_clocks());
+        let is_replaced =
+            pause.is_some_and(|pause| self.renewals.is_succeeded_during(term, &pause));
+        crate::checks::ensure!(
+            !is_replaced,
+            "{id} renews a lease, but was replaced during its pause"
+        );
+        Ok(())
     }
 
     fn record_renewal(&mut self, id: NodeId, at: Moment, (lease, ttl_s): (i64, i64)) {
@@ -190,7 +208,7 @@ impl World {
             completions.iter().try_for_each(|completion| checks.completed(id, completion))?;
         }
         for completion in completions {
-            if let Ok(state::Outcome::LeaseGrant(granted)) = &completion.result {
+            if let Ok(state::Verdict::LeaseGrant(granted)) = &completion.result {
                 member.lives.renewed(*now, granted.id, granted.ttl);
             }
         }

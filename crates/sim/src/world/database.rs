@@ -44,15 +44,15 @@ pub(crate) enum JournalCall {
     /// A call of the consensus machine.
     Request(RequestTicket, Request),
     /// A call of the leader's host, which stores a checkpoint.
-    Store(StoreStep, Fence, Checkpoint),
+    Store(StoreCall),
 }
 
-/// The calls that store a checkpoint, in order.
+/// The calls that store a checkpoint.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum StoreStep {
-    Piece,
-    Checkpoint,
-    Trim,
+pub(crate) enum StoreCall {
+    Piece(Checkpoint),
+    Commit(Fence, Checkpoint),
+    Trim(Fence),
 }
 
 /// The content of a checkpoint.
@@ -88,8 +88,10 @@ pub(crate) struct Database {
     /// The last such state before the newest reign.
     before_reign: Memory,
     pub(super) checkpoints: BTreeMap<CheckpointId, Stored>,
-    /// The members that are storing a checkpoint.
-    pub(super) storing: BTreeSet<NodeId>,
+    /// The leaders whose data a comparison has confirmed since they stored their pieces.
+    pub(super) confirmed: BTreeSet<NodeId>,
+    /// The checkpoint that each leader has committed, until it trims the journal.
+    pub(super) committed: BTreeMap<NodeId, Checkpoint>,
     pub(super) writes: Writes,
 }
 
@@ -109,7 +111,8 @@ impl Database {
             before_reign: journal.durable().clone(),
             journal,
             checkpoints: BTreeMap::new(),
-            storing: BTreeSet::new(),
+            confirmed: BTreeSet::new(),
+            committed: BTreeMap::new(),
             writes: Writes::Never,
         }
     }
@@ -141,9 +144,9 @@ impl Database {
         self.journal.connect(mishap)
     }
 
-    /// Whether this leader begins to store a checkpoint.
-    pub(super) fn is_due(&mut self, leader: NodeId) -> bool {
-        !self.storing.contains(&leader) && self.random.permille(self.parameters.checkpoint_permille)
+    /// The head that is durable.
+    pub(super) fn head(&self) -> Head {
+        head(self.journal.durable())
     }
 
     /// The durable entries from this one on. If there are any, a lossy failover can go back to the

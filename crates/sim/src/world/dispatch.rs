@@ -155,7 +155,11 @@ impl World {
 
     fn execute_for_member(&mut self, id: NodeId, what: MemberEvent) -> Result<(), Violation> {
         match what {
-            MemberEvent::Duties => self.do_duties(id),
+            MemberEvent::CheckpointCall(event) => self.checkpoint(id, *event),
+            MemberEvent::CheckpointWait(effect) => self.checkpoint_waited(id, effect),
+            MemberEvent::Overseen(effect) => self.overseen(id, *effect),
+            MemberEvent::OwnWrite => self.write_without_client(id),
+            MemberEvent::Registered(effect) => self.registered(id, *effect),
             MemberEvent::EngineSync => {
                 self.with_member(id, |running, _| running.sync_engine())?;
                 if self.running(id).is_some() {

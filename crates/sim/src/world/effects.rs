@@ -39,7 +39,7 @@ impl World {
             Ok(effects) => effects.into_iter().try_for_each(|effect| self.carry_out(id, effect)),
             Err(MemberStop::Fault(why)) => self.ends(id, &why),
             Err(MemberStop::Loss(loss)) => self.stops_for_loss(id, loss),
-            Err(MemberStop::Outdated) => self.is_outdated(id),
+            Err(MemberStop::Outdated(reason)) => self.is_outdated(id, reason),
             Err(MemberStop::TooOld) => self.is_too_old(id),
             Err(MemberStop::Violation(violation)) => Err(violation),
         }
@@ -48,6 +48,12 @@ impl World {
     fn carry_out(&mut self, id: NodeId, effect: MemberEffect) -> Result<(), Violation> {
         match effect {
             MemberEffect::Completed(completions) => self.complete(id, &completions)?,
+            MemberEffect::ConfirmLeadership { renewal, stalls } => {
+                let ticket = self.clients.ticket();
+                self.note("renewal waits for a quorum");
+                self.confirming.insert(ticket, (renewal, stalls));
+                self.send_to_node(id, Event::Read { ticket })?;
+            }
             MemberEffect::EndStreams => self.close_streams(id)?,
             MemberEffect::Journal(effect) => self.call_journal(id, effect),
             MemberEffect::Propose { command, by_leader_of } => {
@@ -56,6 +62,7 @@ impl World {
             MemberEffect::ReadDone(ticket, point) => {
                 self.node_answers(id, ticket, Ok(()))?;
                 self.may_read(id, ticket, point)?;
+                self.leadership_confirmed(id, ticket)?;
             }
             MemberEffect::ReadChanges(request) => {
                 let range = Duration::from_millis(0)..=Duration::from_millis(100);
@@ -104,6 +111,13 @@ impl World {
             MemberEffect::Upkeep(effect) => self.perform_upkeep(id, effect)?,
         }
         Ok(())
+    }
+
+    /// Answers the keep-alive that has waited for this read, if there is one.
+    fn leadership_confirmed(&mut self, id: NodeId, read: node::Ticket) -> Result<(), Violation> {
+        let Some((renewal, stalls)) = self.confirming.remove(&read) else { return Ok(()) };
+        self.members[&id].running.iter().for_each(|running| running.stalls.confirm(stalls));
+        self.is_answered(renewal)
     }
 
     fn send_frame(&mut self, (from, to): (NodeId, NodeId), lane: Lane, frame: &Bytes) {
@@ -181,32 +195,25 @@ impl World {
         }
         self.replace_program(id);
         self.draw_binding(id);
-        self.seed_joiner(id)?;
         let member = self.members.get_mut(&id).expect("the member exists");
         let power_off_in_start = member.power_off_in_start.take();
         if let Some(calls) = power_off_in_start {
             member.disk.power_off_after(calls);
         }
         self.log.add(self.now, || format!("{id} starts"));
-        if member.disk.needs_repair() {
-            let started = member.start_offline(self.now);
-            return self.finish_step(id, MemberOutput::with_effects(started.map(|()| Vec::new())));
-        }
-        let started = member.start(self.now, (self.seed, &self.parameters), &mut self.checks);
-        let full = member.disk.is_full();
-        self.finish_step(id, MemberOutput::with_effects(started.map(|()| Vec::new())))?;
-        if self.running(id).is_none() {
-            self.note(if power_off_in_start.is_some() {
-                "crash in recovery"
-            } else {
-                "start that fails"
-            });
+        let started = self.run_start(id);
+        let (full, has_failed) = (self.members[&id].disk.is_full(), started.is_err());
+        if !self.finish_start(id, started)? {
+            if has_failed {
+                self.note(power_off_in_start.map_or("start that fails", |_| "crash in recovery"));
+            }
             return Ok(());
         }
         self.has_read_its_log(id);
         // A node that starts does not know whether the disk is full.
         self.send_to_node(id, Event::Intake(if full { Intake::Closed } else { Intake::Open }))?;
         self.next_engine_sync(id);
+        self.oversee(id, lifecycle::oversight::Event::Done)?;
         self.update_connections()
     }
 

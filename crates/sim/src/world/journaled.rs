@@ -8,7 +8,6 @@ use super::database::{Database, JournalCall};
 use super::{MemberEvent, World, WorldEvent};
 use crate::checks::{Violation, ensure};
 use crate::machine::Records;
-use crate::member::MemberOutput;
 use crate::member::facts::Fact;
 
 impl World {
@@ -21,14 +20,15 @@ impl World {
     pub(super) fn start_journaled(&mut self, former: NodeId) -> Result<(), Violation> {
         let id =
             if self.members[&former].incarnation == 0 { former } else { self.renew_id(former) };
-        let member = self.members.get_mut(&id).expect("the member exists");
-        let started = member.start_journaled(self.now, (self.seed, &self.parameters));
-        self.finish_step(id, MemberOutput::with_effects(started.map(|()| Vec::new())))?;
+        let started = self.run_start(id);
+        self.finish_start(id, started)?;
         let applied = self.applied(id).expect("no fault interrupts this start");
         self.log.add(self.now, || format!("{id} starts at {applied}, in the place of {former}"));
         self.histories.inherits(id, former, applied);
         self.next_engine_sync(id);
-        self.next_duties(id);
+        self.write_without_client(id)?;
+        self.begin_registration(id)?;
+        self.begin_checkpoints(id)?;
         self.send_to_node(id, node::Event::Intake(node::Intake::Open))
     }
 
@@ -72,7 +72,7 @@ impl World {
         match call {
             JournalCall::Fetch(checkpoint) => self.read_checkpoint(from, checkpoint),
             JournalCall::Request(ticket, request) => self.execute_request(from, ticket, &request),
-            JournalCall::Store(step, fence, checkpoint) => self.store(step, fence, checkpoint),
+            JournalCall::Store(call) => self.store(from, call),
         }
         self.record_durable();
     }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use state::open::{ClusterTransition, seed, transition};
+use state::open::{ClusterTransition, transition};
 use state::read::hash_kv;
 use state::{Command, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision};
@@ -59,18 +59,8 @@ impl World {
         });
     }
 
-    /// Before its first start, a member that joins an open cluster notes that in its engine.
-    pub(super) fn seed_joiner(&mut self, id: NodeId) -> Result<(), Violation> {
-        let member = &self.members[&id];
-        let version = self.newest_state.as_ref().and_then(|state| state.open_version());
-        let Some(version) = version.filter(|_| member.incarnation == 0) else { return Ok(()) };
-        let seeded = member.disk.open_engine().and_then(|engine| fault(seed(&engine, version)));
-        self.note("joiner seeded");
-        seeded.map_err(|stop| Violation(format!("{id} cannot be seeded: {stop:?}")))
-    }
-
     /// The state of a member, if it runs.
-    pub(super) fn published_at(&self, id: NodeId) -> Option<Arc<Published>> {
+    pub(crate) fn published_at(&self, id: NodeId) -> Option<Arc<Published>> {
         Some(self.members.get(&id)?.running.as_ref()?.machine.published())
     }
 

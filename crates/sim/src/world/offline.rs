@@ -41,21 +41,8 @@ impl World {
             self.note("adoption of a copy interrupted");
             return self.finish_step(id, MemberOutput::with_effects(Err(stop)));
         }
-        member.is_suspect = false;
+        (member.is_suspect, member.is_emptied) = (false, false);
         self.note("member repaired at a start");
         self.start(id)
-    }
-
-    /// Ends a member that has found its log outdated. Its next start repairs it.
-    pub(super) fn is_outdated(&mut self, id: NodeId) -> Result<(), Violation> {
-        let member = self.members.get_mut(&id).expect("the member exists");
-        if member.forgotten.is_empty() {
-            return Err(Violation(format!("{id} has lost nothing, but finds its log outdated")));
-        }
-        member.quarantine = None;
-        self.note("old copy noticed");
-        self.kill(id)?;
-        self.members.get_mut(&id).expect("the member exists").disk.lose_engine();
-        Ok(())
     }
 }

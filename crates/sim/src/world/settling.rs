@@ -3,6 +3,7 @@
 //! After a loss, answers need not be linearizable, and the model knows only the first history. So
 //! clients stop before it, members write by themselves, and `checks/histories.rs` does the checks.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,10 +12,15 @@ use state::Command;
 use units::NodeId;
 
 use super::database::Writes;
-use super::{World, WorldEvent};
+use super::{MemberEvent, World, WorldEvent};
 use crate::checks::{Violation, ensure};
 use crate::kinds::FaultKind;
 use crate::machine::fingerprint;
+use crate::member::running::Running;
+
+/// The time between two writes of a member without a client.
+const WRITE_EVERY: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_millis(600);
 
 /// The simulated time within which a healed cluster must settle. A member may have to stop and to
 /// start again, and the leader removes the former members one by one.
@@ -56,8 +62,12 @@ impl World {
         (0..events).try_for_each(|_| self.step())
     }
 
-    /// Has a member write a key, if that is its task in this phase of the run.
+    /// Has a member write a key, if that is its task in this phase of the run. This is repeated.
     pub(super) fn write_without_client(&mut self, id: NodeId) -> Result<(), Violation> {
+        self.soon(id, WRITE_EVERY, MemberEvent::OwnWrite);
+        if !self.members[&id].running.as_ref().is_some_and(Running::knows_leader) {
+            return Ok(());
+        }
         let writes = self.database().writes;
         let key = match writes {
             Writes::Always => Bytes::from_static(b"load"),

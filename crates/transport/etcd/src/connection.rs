@@ -7,9 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::request::Builder;
 use axum::http::{Response, StatusCode, Uri, header};
 use bytes::Bytes;
-use hyper::client::conn::http1::{self, SendRequest};
-use tls::{Connector, Settings, innermost};
-use tokio::task::JoinSet;
+use tls::{Connector, Settings, http1, innermost};
 use tower_service::Service;
 use urls::{Target, Url};
 
@@ -44,9 +42,8 @@ pub(crate) enum DialError {
 
 /// A connection that carries one request at a time. Dropping it closes the socket.
 pub(crate) struct Connection {
-    sender: SendRequest<Body>,
+    sender: http1::Connection<Body>,
     host: String,
-    _task: JoinSet<hyper::Result<()>>,
 }
 
 impl Connection {
@@ -62,13 +59,8 @@ impl Connection {
                 DialError::Handshake(why)
             }
         })?;
-        let (sender, connection) = http1::handshake::<_, Body>(stream)
-            .await
-            .map_err(|error| DialError::Handshake(innermost(&error)))?;
-        let mut task = JoinSet::new();
-        // An error of the connection also fails the request that uses it.
-        task.spawn(connection);
-        Ok(Self { sender, host, _task: task })
+        let sender = http1::Connection::over(stream).await;
+        Ok(Self { sender: sender.map_err(|error| DialError::Handshake(innermost(&error)))?, host })
     }
 
     /// Waits until the connection can take a request. Returns `false` if it is closed.
@@ -85,7 +77,7 @@ impl Connection {
         let request = request.header(header::HOST, self.host.as_str()).body(body);
         let request = request.map_err(|error| error.to_string())?;
         self.sender.ready().await.map_err(|error| innermost(&error))?;
-        let response = self.sender.send_request(request).await;
+        let response = self.sender.send(request).await;
         Ok(response.map_err(|error| innermost(&error))?.map(Body::new))
     }
 

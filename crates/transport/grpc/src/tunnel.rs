@@ -27,7 +27,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::BytesMut;
 use futures_util::{FutureExt, StreamExt, stream};
-use hyper::client::conn::http1;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -155,16 +154,14 @@ async fn fetch(line: &PeerLink, url: &str, path: &str) -> Result<DuplexStream, S
     let host = uri.authority().ok_or("the peer's URL has no host")?.as_str();
     let mut request = Request::get(path).header(header::HOST, host).body(Body::empty())?;
     request.headers_mut().extend(introduced(line, ()).into_parts().0.into_headers());
-    let mut connection = JoinSet::new();
     let asking = async {
         let socket = connector(&line.local.dialer.http1, url, socket).call(uri).await?;
-        let (mut sender, running) = http1::handshake(socket).boxed().await?;
-        // Errors of the connection also reach the response.
-        connection.spawn(running);
-        Ok::<_, StdError>(sender.send_request(request).await?)
+        let mut connection = tls::http1::Connection::over(socket).boxed().await?;
+        Ok::<_, StdError>((connection.send(request).await?, connection))
     };
     // The peer connects to this member before it answers.
-    let response = time::timeout(2 * line.local.options.connect_timeout, asking).await??;
+    let (response, connection) =
+        time::timeout(2 * line.local.options.connect_timeout, asking).await??;
     if response.status() == StatusCode::GONE && !path.ends_with("/back") {
         line.local.sink.removed(line.peer.id);
     }

@@ -84,3 +84,25 @@ fn check_list(cluster: &Cluster, position: usize, expected: &str) -> Result<(), 
     names.sort_unstable();
     if names.join(" ") == expected { Ok(()) } else { Err(listed) }
 }
+
+#[test]
+fn a_member_that_only_joins_creates_nothing_in_an_empty_database() {
+    let database = Postgres::start();
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 1, &QUICK);
+    let member = &mut cluster.members[0];
+    member.add_flag("--initial-cluster-state=existing".to_owned());
+    member.fail_to_start(&["fatal", "existing"]);
+    let tables = database.sql("select count(*) from pg_tables where schemaname = 'public'");
+    assert_eq!(tables.trim(), "0");
+}
+
+#[test]
+fn a_member_that_no_other_reaches_names_its_peer_url() {
+    let database = Postgres::start();
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 2, &QUICK);
+    cluster.members[0].start();
+    let (member, url) = (&mut cluster.members[1], format!("http://{}", free_address()));
+    member.add_flag(format!("--initial-advertise-peer-urls={url}"));
+    member.spawn();
+    member.wait_for_log(&["not serving clients yet", &url]);
+}

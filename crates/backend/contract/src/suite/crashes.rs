@@ -9,7 +9,7 @@ use core::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use super::{LEFT, RIGHT, Random, Record, Subject, all, filler, get, number_at, open};
+use super::{LEFT, RIGHT, Record, Subject, all, filler, get, number_at, open};
 use crate::{Backend, Batch, Fault, Records, Table};
 
 const BATCHES: u32 = 1500;
@@ -167,12 +167,12 @@ pub fn a_failed_replacement_changes_nothing(subject: &dyn Subject) {
 
 /// After random operations, the engine has the same content as a sorted map.
 pub fn random_histories_match_a_model(subject: &dyn Subject) {
-    let mut random = Random(17);
+    let mut random = fastrand::Rng::with_seed(17);
     let mut engine = open(subject);
     let mut states = vec![BTreeMap::<Vec<u8>, Vec<u8>>::new()];
     for step in 0..4000_u32 {
         let mut model = states.last().expect("there is always a state").clone();
-        match random.below(100) {
+        match random.usize(..100) {
             0 => {
                 engine.sync().expect("it is synced");
                 states.drain(..states.len() - 1);
@@ -211,16 +211,16 @@ fn survive(engine: &dyn Backend, states: &mut Vec<BTreeMap<Vec<u8>, Vec<u8>>>) {
     engine.sync().expect("it is synced");
 }
 
-fn change(random: &mut Random, step: u32, model: &mut BTreeMap<Vec<u8>, Vec<u8>>) -> Batch {
+fn change(random: &mut fastrand::Rng, step: u32, model: &mut BTreeMap<Vec<u8>, Vec<u8>>) -> Batch {
     let mut batch = Batch::new();
     // The step makes every state unique.
     batch.put(LEFT, "step", step.to_be_bytes().to_vec());
     model.insert(b"step".to_vec(), step.to_be_bytes().to_vec());
-    for _ in 0..random.below(6) {
-        let key = format!("{:03}", random.below(200)).into_bytes();
-        match random.below(12) {
+    for _ in 0..random.usize(..6) {
+        let key = format!("{:03}", random.usize(..200)).into_bytes();
+        match random.usize(..12) {
             0 => {
-                let end = format!("{:03}", random.below(200)).into_bytes();
+                let end = format!("{:03}", random.usize(..200)).into_bytes();
                 batch.delete_range(LEFT, key.clone(), Some(Bytes::from(end.clone())));
                 model.retain(|have, _| *have < key || *have >= end);
             }

@@ -7,7 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::{Bound, RangeBounds};
 
-use super::{ALL, LEFT, RIGHT, Random, Record, Subject, all, get, open, records};
+use super::{ALL, LEFT, RIGHT, Record, Subject, all, get, open, records};
 use crate::{Batch, Direction, Projection, Step};
 
 /// A value larger than any page, block or buffer. etcd allows such values with
@@ -79,12 +79,12 @@ pub fn keys_are_unsigned_bytes(subject: &dyn Subject) {
 pub fn ranges_match_a_model(subject: &dyn Subject) {
     let engine = open(subject);
     let mut model = BTreeMap::<Vec<u8>, Vec<u8>>::new();
-    let mut random = Random(3);
+    let mut random = fastrand::Rng::with_seed(3);
     for round in 0..8 {
         let mut batch = Batch::new();
         for _ in 0..12 {
-            let key = format!("{:02}", random.below(40)).into_bytes();
-            if random.below(3) == 0 {
+            let key = format!("{:02}", random.usize(..40)).into_bytes();
+            if random.usize(..3) == 0 {
                 batch.delete(LEFT, key.clone());
                 model.remove(&key);
             } else {
@@ -192,9 +192,9 @@ pub fn stops_stop(subject: &dyn Subject) {
 
 /// Values larger than any block, and the longest keys, are read back from memory and from files.
 pub fn big_values_are_kept(subject: &dyn Subject) {
-    let mut random = Random(5);
-    let big: Vec<u8> = (0..BIG_BYTES).map(|_| random.byte()).collect();
-    let long: Vec<u8> = (0..crate::KEY_BYTES_MAX).map(|_| random.byte()).collect();
+    let mut random = fastrand::Rng::with_seed(5);
+    let big: Vec<u8> = (0..BIG_BYTES).map(|_| random.u8(..)).collect();
+    let long: Vec<u8> = (0..crate::KEY_BYTES_MAX).map(|_| random.u8(..)).collect();
     let engine = open(subject);
     let mut batch = Batch::new();
     batch.put(LEFT, "big", big.clone());

@@ -13,8 +13,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http::uri::Scheme;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
+use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
@@ -23,8 +22,8 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
+use tls::http1::Connection;
 use tls::{Connector, Stream};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tower_service::Service;
 
@@ -174,14 +173,8 @@ async fn exchange(
     stream: TokioIo<Box<dyn Stream>>,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, Box<dyn StdError + Send + Sync>> {
-    let (mut sender, connection) = http1::handshake(stream).await?;
-    // Dropping the set closes the connection. Its errors also reach the sender.
-    let mut tasks = JoinSet::new();
-    tasks.spawn(connection);
-    let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
     // No valid answer is longer than the longest manifest.
-    let body = Limited::new(body, MANIFEST_BYTES_MAX).collect().await?;
-    Ok(Response::from_parts(head, body.to_bytes()))
+    Connection::over(stream).await?.exchange(request.map(Full::new), MANIFEST_BYTES_MAX).await
 }
 
 /// Converts the answers that report a failure.

@@ -7,7 +7,6 @@ use client::{Client, Error, Get, Reason};
 use futures_util::future::{join, join_all, join4};
 use go::format_size;
 use hyper::Uri;
-use proto::MigrationAction;
 use serde_json::Value;
 use tls::Expiry;
 use tokio::time::{Instant, sleep, timeout};
@@ -217,10 +216,8 @@ async fn open_for(survey: &Survey, within: Duration) -> Result<Option<String>, S
         // A cluster of etcd alone has not begun to move.
         return survey.up().next().map(|_| None).ok_or_else(|| "no member answers".to_owned());
     };
-    let answer = client.with_timeout(Some(within)).migrate(MigrationAction::Status, "").await;
-    let answer = answer.map_err(|error| in_words(&error))?;
-    let answer: Value = serde_json::from_str(&answer).map_err(|error| error.to_string())?;
-    Ok(answer["open"].as_str().map(str::to_owned))
+    let answer = client.with_timeout(Some(within)).migrate_status().await;
+    Ok(answer.map_err(|error| in_words(&error))?.open_for)
 }
 
 /// An upgrade can only be finished if all members are up and name their release.

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use client::{Client, Reason};
 use futures_util::future::join_all;
-use proto::MigrationAction;
-use serde::Deserialize;
+use proto::migratepb::HashResponse;
 use tokio::time::sleep;
 
-use super::survey::{MigrateError, Program, Survey, Surveyed, decode, is_out_of_service};
+use super::survey::{MigrateError, Program, Survey, Surveyed, is_out_of_service};
 
 /// How often all members are asked. Compactions are minutes apart, so one repetition is usually
 /// enough.
@@ -28,8 +27,8 @@ pub(super) struct Hashes {
     pub(super) of_members: Vec<Result<u32, String>>,
 }
 
-/// The answer to [`MigrationAction::Hash`], and the same fields of `HashKV`.
-#[derive(Clone, Copy, Debug, Deserialize)]
+/// The hash of a member, with its compacted and its newest revision.
+#[derive(Clone, Copy, Debug)]
 struct Hashed {
     hash: u32,
     compacted: i64,
@@ -109,8 +108,12 @@ async fn ask(survey: &Survey, member: &Surveyed, revision: i64) -> Answer {
         return Some(directly(&contact.client, id, revision).await);
     }
     let etcdd = survey.etcdd.as_ref().filter(|_| member.program != Program::Unreachable)?;
-    let answer = etcdd.client.migrate(MigrationAction::Hash, &format!("{id} {revision}")).await;
-    Some(answer.map_err(MigrateError::from).and_then(|answer| decode(&answer)))
+    let answer = etcdd.client.migrate_hash(id, revision).await.map_err(MigrateError::from);
+    Some(answer.map(|HashResponse { hash, compacted, newest, .. }| Hashed {
+        hash,
+        compacted,
+        newest,
+    }))
 }
 
 async fn directly(client: &Client, id: u64, revision: i64) -> Result<Hashed, MigrateError> {

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use client::{Client, Code, Consistency, Error, Reason};
 use futures_util::future::join_all;
+use proto::OUT_OF_SERVICE;
 use proto::etcdserverpb::{Member, MemberListResponse, StatusResponse};
-use proto::{MigrationAction, OUT_OF_SERVICE};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use proto::migratepb::{self, MemberProgram};
 
 use crate::shell::endpoints_flag;
 
@@ -87,11 +86,11 @@ pub enum Program {
 }
 
 impl Program {
-    fn named(name: &str) -> Self {
-        match name.strip_prefix("etcd ") {
-            Some(version) => Self::Etcd(version.to_owned()),
-            None if name == "etcdd" => Self::Etcdd,
-            None => Self::Unreachable,
+    fn of(member: &MemberProgram) -> Self {
+        match member.program() {
+            migratepb::Program::Etcd => Self::Etcd(member.etcd_release.clone()),
+            migratepb::Program::Etcdd => Self::Etcdd,
+            _ => Self::Unreachable,
         }
     }
 
@@ -139,19 +138,6 @@ pub(super) struct Contact {
     /// Has the timeout for work.
     pub(super) client: Client,
     pub(super) status: StatusResponse,
-}
-
-/// The answer to [`MigrationAction::Status`].
-#[derive(Deserialize)]
-struct Programs {
-    open: Option<String>,
-    members: Vec<MemberProgram>,
-}
-
-#[derive(Deserialize)]
-struct MemberProgram {
-    id: u64,
-    program: String,
 }
 
 impl Survey {
@@ -208,9 +194,8 @@ impl Survey {
         contacts.sort_by_key(|contact| contact.status.is_learner);
         let mut failure = None;
         for contact in contacts {
-            let programs: Programs = match contact.client.migrate(MigrationAction::Status, "").await
-            {
-                Ok(answer) => decode(&answer)?,
+            let programs = match contact.client.migrate_status().await {
+                Ok(answer) => answer,
                 Err(error) if is_from_etcd(&error) => continue,
                 Err(error) => {
                     failure = Some(error);
@@ -220,10 +205,10 @@ impl Survey {
             for member in &mut self.members {
                 let id = member.listed.id;
                 if let Some(known) = programs.members.iter().find(|known| known.id == id) {
-                    member.program = Program::named(&known.program);
+                    member.program = Program::of(known);
                 }
             }
-            (self.etcdd, self.open) = (Some(contact), programs.open);
+            (self.etcdd, self.open) = (Some(contact), programs.open_for);
             return Ok(());
         }
         failure.map_or(Ok(()), |error| Err(error.into()))
@@ -245,10 +230,6 @@ pub(super) fn called(id: u64, name: &str) -> String {
         "" => format!("member {id:x}"),
         name => format!("member {id:x} ({})", name.escape_debug()),
     }
-}
-
-pub(super) fn decode<T: DeserializeOwned>(answer: &str) -> Result<T, MigrateError> {
-    serde_json::from_str(answer).map_err(|error| MigrateError::Answer(error.to_string()))
 }
 
 async fn list_members(client: &Client) -> Result<MemberListResponse, MigrateError> {
@@ -277,7 +258,7 @@ async fn contact(
     Ok(Contact { endpoint, client: client.with_timeout(Some(options.work_timeout)), status })
 }
 
-/// Whether this is how etcd rejects a [`MigrationAction`]. Version 3.4 lacks the whole method.
+/// Whether this is how etcd rejects a call about a migration.
 fn is_from_etcd(error: &Error) -> bool {
     let Error::Refused { code, message, reason } = error else { return false };
     *code == Code::Unimplemented

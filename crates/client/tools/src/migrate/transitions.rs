@@ -1,7 +1,6 @@
 //! Closes a cluster for etcd, and opens it again.
 
 use client::{Client, Code, Error, Reason};
-use proto::MigrationAction;
 
 use super::progress::Progress;
 use super::survey::{MigrateError, MigrateOptions, Survey};
@@ -17,8 +16,7 @@ pub async fn finish(client: &Client, options: &MigrateOptions) -> Result<(), Mig
     if !obstacles.is_empty() {
         return Err(MigrateError::CannotFinish(obstacles.join("; ")));
     }
-    let answer = voter.migrate(MigrationAction::Finish, "").await;
-    answer.map(drop).map_err(|error| explained(error, MigrateError::CannotFinish))
+    voter.migrate_finish().await.map_err(|error| explained(error, MigrateError::CannotFinish))
 }
 
 /// Opens the cluster for a version of etcd, such as `3.6`. An empty one stands for the version from
@@ -33,13 +31,7 @@ pub async fn reopen(
     options: &MigrateOptions,
 ) -> Result<String, MigrateError> {
     let (_, voter) = find_voter(client, options, MigrateError::CannotReopen).await?;
-    let mut answer = voter.migrate(MigrationAction::Reopen, version).await;
-    // Release 0.1.2 knows no origin.
-    if version.is_empty()
-        && matches!(answer, Err(Error::Refused { code: Code::InvalidArgument, .. }))
-    {
-        answer = voter.migrate(MigrationAction::Reopen, "3.7").await;
-    }
+    let answer = voter.migrate_reopen(version).await;
     answer.map_err(|error| explained(error, MigrateError::CannotReopen))
 }
 

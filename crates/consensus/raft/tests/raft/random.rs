@@ -17,22 +17,16 @@ const SEEDS: std::ops::Range<u64> = 0..400;
 /// Steps with faults in each cluster. After them the faults end, and the cluster must recover.
 const STEPS: usize = 2_000;
 
-/// A random number generator with the same results on every platform (xorshift64*).
-pub(crate) struct Dice(u64);
+/// A random number generator with the same results on every platform.
+pub(crate) struct Dice(fastrand::Rng);
 
 impl Dice {
     pub(crate) fn new(seed: u64) -> Self {
-        let mut dice = Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-        (0..8).for_each(|_| _ = dice.roll(2));
-        dice
+        Self(fastrand::Rng::with_seed(seed))
     }
 
     pub(crate) fn roll(&mut self, sides: usize) -> usize {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        let bits = self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 32;
-        (bits as usize * sides) >> 32
+        self.0.u64(..sides.max(1) as u64) as usize
     }
 
     /// True with this probability, in thousandths.

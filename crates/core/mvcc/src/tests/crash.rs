@@ -52,7 +52,7 @@ fn a_resumed_compaction_keeps_the_tombstone_at_its_revision() {
 #[test]
 fn a_crash_leaves_a_prefix_and_compactions_resume() {
     for seed in 0..40 {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let mut world = World::new();
         let mut models = alloc::vec![Model::new()];
         for _ in 0..20 {

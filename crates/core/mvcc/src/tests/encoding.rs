@@ -85,7 +85,7 @@ fn events_are_protobuf() {
 
 #[test]
 fn history_keys_sort_by_key_and_then_newest_first() {
-    let mut dice = Dice(3);
+    let mut dice = Dice::new(3);
     for _ in 0..3000 {
         let mut one = || {
             let (main, sub) = (i64::try_from(dice.roll(4)).expect("small"), dice.roll(2));

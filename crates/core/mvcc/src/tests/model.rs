@@ -135,16 +135,16 @@ pub(super) fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// A random number generator with a seed.
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Dice(fastrand::Rng);
 
 impl Dice {
+    pub(super) fn new(seed: u64) -> Self {
+        Self(fastrand::Rng::with_seed(seed))
+    }
+
     /// A random number below `sides`.
     pub(super) fn roll(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % sides
+        self.0.u64(..sides)
     }
 
     /// Short keys that are often neighbours or prefixes of each other, and contain zero bytes.

@@ -14,7 +14,7 @@ const TABLE: Table = Table { id: 9, name: "test" };
 #[test]
 fn an_overlay_reads_as_the_view_after_its_batch() {
     for seed in 0..300 {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let backend = MemBackend::open(&MemDisk::new()).expect("the disk is new");
         let mut batch = Batch::new();
         for _ in 0..dice.roll(12) {
@@ -40,7 +40,7 @@ fn an_overlay_reads_as_the_view_after_its_batch() {
 #[test]
 fn folded_keys_read_like_plain_ones() {
     for seed in 0..100 {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let empty = MemBackend::open(&MemDisk::new()).expect("the disk is new").view();
         let (mut folded, mut plain) = (Overlay::new(empty.clone()), Overlay::new(empty));
         for _ in 0..dice.roll(120) {
@@ -66,7 +66,8 @@ fn compare(one: &dyn View, other: &dyn View, dice: &mut Dice, seed: u64) {
             [Direction::Ascending, Direction::Descending][usize::from(dice.roll(2) == 0)];
         let projection = [Projection::Keys, Projection::Records][usize::from(dice.roll(2) == 0)];
         let walk = dice.roll(1 << 40);
-        let look = |view: &dyn View| walked(view, &bounds, (direction, projection), Dice(walk));
+        let look =
+            |view: &dyn View| walked(view, &bounds, (direction, projection), Dice::new(walk));
         assert_eq!(look(one), look(other), "seed {seed}");
         let key = dice.key();
         assert_eq!(one.get(TABLE, &key), other.get(TABLE, &key));

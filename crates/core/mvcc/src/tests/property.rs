@@ -13,7 +13,7 @@ use crate::{Budget, Compaction, EventKind, Hash, HashScope, Interval, Snapshot};
 #[test]
 fn every_history_reads_as_a_list_of_maps() {
     for seed in 0..8 {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let (mut world, mut model) = (World::new(), Model::new());
         for _ in 0..50 {
             step(&mut dice, &mut world, &mut model);
@@ -184,7 +184,7 @@ fn blocks(snapshot: &Snapshot) -> Vec<(Vec<u8>, u64, bool)> {
 #[test]
 fn a_compaction_leaves_what_can_be_read_and_nothing_else() {
     for seed in 100..120 {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let (mut world, mut model) = (World::new(), Model::new());
         for _ in 0..40 {
             let ops = dice.ops();

@@ -242,7 +242,9 @@ impl World {
                 member.log.clear();
                 self.handle(id, Event::SnapshotInstalled { marker });
             }
-            Effect::Outdated { .. } => panic!("no member loses its log"),
+            Effect::Outdated { .. } | Effect::ForeignHistory { .. } => {
+                panic!("no member loses its log")
+            }
             Effect::ReadDone { ticket } => drop(self.member(id).done.insert(ticket)),
             Effect::ReadLog { first, last, .. } => {
                 let wanted = first..=last;

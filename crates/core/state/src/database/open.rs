@@ -13,17 +13,17 @@ use bytes::Bytes;
 use mvcc::Overlay;
 use units::Position;
 
-use super::load::{File, Loading, Purpose};
+use super::loading::{File, Loading, Purpose};
 use super::{AUTH_BUCKET, CLUSTER, CLUSTER_VERSION, Item, LIMITS, META, STORAGE_VERSION, V2, dump};
-use crate::alarm::Alarms;
 use crate::export::Export;
 use crate::level::Version;
-use crate::members::Members;
 use crate::open::V2Content;
-use crate::out_of_service::OutOfService;
 use crate::published::Published;
+use crate::records::alarm::Alarms;
+use crate::records::members::Members;
+use crate::records::out_of_service::OutOfService;
+use crate::records::{downgrade, users};
 use crate::tables::{self, AUTH_REVISION, DOWNGRADE};
-use crate::{downgrade, management};
 
 /// The parts of an open state that are not taken from a database file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ pub fn stream_open(
     // A malformed record must fail here, because the machine could not open the installed state.
     downgrade::open(rest.tables())?;
     Alarms::open(rest.tables())?;
-    let has_auth = management::open(rest.tables())?.is_enabled();
+    let has_auth = users::open(rest.tables())?.is_enabled();
     if has_auth && state.version.unwrap_or(state.open_version) == Version::etcd(4) {
         return Err(file.unsuitable(
             "authentication is enabled in a cluster of etcd 3.4; disable it, or upgrade the \

@@ -12,12 +12,13 @@ use super::rules::incompatibility;
 use super::transitions::suits_etcd;
 use super::v2::FIRST_WITHOUT_V2;
 use crate::Command;
-use crate::envelope::{self, Envelope};
-use crate::etcd_v2::{V2Effect, V2Request};
-use crate::level::{Level, Version, decode, encode, is_marked, raised_by};
-use crate::members::MemberChange;
+use crate::codec::entry::{decode, encode, is_marked, raised_by};
+use crate::codec::etcd_v2::{V2Effect, V2Request};
+use crate::codec::operation::{Operation, v2_request};
+use crate::codec::undecoded::Undecoded;
+use crate::level::{Level, Version};
 use crate::published::Published;
-use crate::undecoded::Undecoded;
+use crate::records::members::MemberChange;
 
 /// The end of every message of [`Forbidden`].
 const REMEDY: &str = "the cluster is open for etcd: run `etcdctl migrate finish` when all members \
@@ -67,9 +68,10 @@ impl Published {
         let open_version = self.open_version?;
         let oldest = Version::etcd(4);
         let is_oldest = open_version == oldest || self.cluster_version == Some(oldest);
-        if Envelope::of(command).is_some() {
+        let operation = Operation::of(command);
+        if let Operation::V2(_) = operation {
             expiry_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
-        } else if envelope::limit_change(command).is_some() {
+        } else if let Operation::ChangeLimits(_) = operation {
             Some(Forbidden::Limits)
         } else if command.downgrade_info_set.is_some() || command.downgrade_version_test.is_some() {
             Some(Forbidden::Downgrade)
@@ -144,7 +146,7 @@ impl Published {
                 // The proposer of a marked command does not know yet that the cluster is open.
                 let is_outdated = is_marked(data) && self.forbids(&command).is_some();
                 !is_outdated
-                    && Envelope::of(&command).is_none()
+                    && !matches!(Operation::of(&command), Operation::V2(_))
                     && raised_by(&command) == Level::FIRST
                     && incompatibility(&command, self.cluster_version).is_none()
             }
@@ -162,7 +164,7 @@ impl Published {
 /// The time of a command that removes expired nodes of the v2 API, if etcd of this version has such
 /// a request. Only the leader proposes it, so a leader that runs etcdd must do so.
 fn expiry_ns(command: &Command, version: Version) -> Option<i64> {
-    let request = envelope::request(command)?;
+    let request = v2_request(command)?;
     (request.method() == Method::Sync && version < FIRST_WITHOUT_V2).then_some(request.time_ns)
 }
 

@@ -19,17 +19,18 @@ use proto::etcdserverpb::{AlarmType, DeleteRangeRequest, RequestOp, TxnRequest};
 use units::LeaseId;
 
 use crate::Command;
-use crate::command::{Work, gate, takes_space};
+use crate::apply::command::{gate, takes_space};
+use crate::apply::keys::check_put_in_view;
+use crate::apply::management::change;
+use crate::apply::txn::checked_operations;
+use crate::apply::work::Work;
+use crate::codec::kinds::is_for_root;
 use crate::doubt::Doubt;
-use crate::keys::check_put_in_view;
-use crate::kinds::is_for_root;
 use crate::level::{Level, Version};
-use crate::management::change;
-use crate::outcome::Refusal;
 use crate::permit::{self, Rules, Writers};
 use crate::published::Published;
+use crate::refusal::Refusal;
 use crate::tables::lease_exists;
-use crate::txn::checked_operations;
 
 impl Published {
     /// Whether [`precheck`](Self::precheck) has anything to check. This does not read the engine.

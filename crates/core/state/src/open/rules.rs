@@ -6,15 +6,16 @@ use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 
 use super::passwords::{PASSWORD_BYTES_MAX, plain_password, with_hash};
-use super::transitions::{ClusterTransition, transition};
 use crate::Command;
-use crate::answer::Answering;
-use crate::command::Work;
+use crate::apply::work::Work;
+use crate::codec::entry::{is_marked, known_from};
+use crate::codec::operation::{ClusterTransition, Operation};
 use crate::doubt::Doubt;
-use crate::envelope::Envelope;
 use crate::halt::{Halt, check};
-use crate::level::{Level, Version, is_marked, known_from};
-use crate::outcome::{Outcome, Refusal};
+use crate::level::{Level, Version};
+use crate::queries::answer::Answering;
+use crate::refusal::Refusal;
+use crate::verdict::Verdict;
 
 impl Work<'_> {
     /// Applies a command at [`Level::FIRST`]. `data` is the content of its entry.
@@ -22,15 +23,16 @@ impl Work<'_> {
         &mut self,
         command: &Command,
         data: &[u8],
-    ) -> Result<Result<Outcome, Refusal>, Halt> {
+    ) -> Result<Result<Verdict, Refusal>, Halt> {
         let mut hashed = None;
-        if known_from(command) > Level::FIRST {
+        let operation = Operation::of(command);
+        if known_from(operation) > Level::FIRST {
             let why = incompatibility(command, self.cluster_version);
             // A marked command comes from this program. The first release skips it. In an open
             // cluster it was proposed just before the cluster was opened, and etcd applies it. It
             // must not halt all members then.
             let is_skipped = is_marked(data) && (self.open_version.is_none() || why.is_some());
-            if is_skipped || Envelope::of(command).is_some() {
+            if is_skipped || matches!(operation, Operation::V2(_)) {
                 return Ok(Err(Refusal::Unsupported));
             }
             if let Some(why) = why {
@@ -40,7 +42,7 @@ impl Work<'_> {
             hashed = password.map(|password| with_hash(command, password, self.position.index));
         }
         let command = hashed.as_deref().unwrap_or(command);
-        if transition(command) == Some(ClusterTransition::Finish) {
+        if let Operation::Transition(ClusterTransition::Finish, _) = operation {
             check(Level::MIGRATION, self.config.level)?;
         }
         let former_alarms = command.alarm.as_ref().map(|_| self.active_alarms());
@@ -67,7 +69,7 @@ impl Work<'_> {
         &mut self,
         command: &Command,
         refusal: Refusal,
-    ) -> Result<Result<Outcome, Refusal>, Fault> {
+    ) -> Result<Result<Verdict, Refusal>, Fault> {
         let ignores = |version: Version| (Version::etcd(4)..Version::etcd(7)).contains(&version);
         let may_be_range =
             matches!(refusal, Refusal::Auth(_) | Refusal::Compacted | Refusal::Future);
@@ -80,7 +82,7 @@ impl Work<'_> {
                     Ok(_) => {
                         let rule = ApplyRule::RangesInTransactions;
                         self.doubts.push(Doubt { index: self.position.index, rule });
-                        return Ok(Ok(Outcome::Done));
+                        return Ok(Ok(Verdict::Done));
                     }
                     Err(refusal) => refusal,
                 }

@@ -23,7 +23,7 @@ use v2store::{EVENTS_MAX, Node, Path};
 use super::times::{read_expiry, write_expiry};
 use super::v2::V2Content;
 use crate::level::Version;
-use crate::members::{Member, Members};
+use crate::records::members::{Member, Members};
 
 /// What the JSON of a v2 store says about its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,14 +1,7 @@
 //! Closing a cluster for etcd, and opening it.
 //!
-//! Both commands are requests that list alarms, which etcd applies without effect. A fixed number
-//! in the field `ID` identifies them. The member's id in the request has three parts:
-//!
-//! ```text
-//!   digest of the members' ids u32 · major version u16 · minor version u16
-//! ```
-//!
-//! The proposer has asked each of these members which program it runs. So the command is refused if
-//! the members have changed since.
+//! The proposer has asked each member which program it runs. So the command has a digest of the
+//! members, and is refused if they have changed since. etcd applies it without an effect.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,29 +9,25 @@ use alloc::vec::Vec;
 
 use auth::Auth;
 use backend::{Backend, Batch, Fault, View};
-use mvcc::Crc32c;
-use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use proto::etcdserverpb::AlarmType;
 use units::Position;
 
 use super::v2;
 use crate::Command;
-use crate::alarm::Alarms;
-use crate::command::Work;
+use crate::apply::work::Work;
+use crate::codec::operation::{ClusterTransition, MembersDigest, transition_command};
 use crate::level::{CommonVersion, Level, Version};
-use crate::limits::Limits;
-use crate::members::{Members, learner_limit};
-use crate::outcome::{Outcome, Refusal};
 use crate::permit::Writers;
 use crate::published::Published;
+use crate::records::alarm::Alarms;
+use crate::records::limits::Limits;
+use crate::records::members::{Members, learner_limit};
+use crate::refusal::Refusal;
 use crate::tables::{
     AUTH, AUTH_REVISION, CLUSTER, FLOOR, OPEN, ORIGIN, damaged, encode_position,
     is_first_auth_revision, read_position,
 };
-
-const FINISH_ID: u64 = b'F' as u64;
-const REOPEN_ID: u64 = b'O' as u64;
-const ORIGIN_ID: u64 = b'V' as u64;
+use crate::verdict::Verdict;
 
 /// The oldest etcd that can be a member.
 const OLDEST: Version = Version::etcd(4);
@@ -46,20 +35,11 @@ const OLDEST: Version = Version::etcd(4);
 /// The newest etcd that can be a member, and the version of a cluster that is closed.
 const NEWEST: Version = Version::etcd(7);
 
-/// A change between an open and a closed cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClusterTransition {
-    /// The cluster is closed: only etcdd can be a member.
-    Finish,
-    /// The cluster is opened for etcd of this version.
-    Reopen(Version),
-}
-
 /// The command that closes a cluster with these members. It is refused as
 /// [unsupported](Refusal::Unsupported) if the members differ, or if the cluster has a level.
 #[must_use]
 pub fn finish(members: &Members) -> Command {
-    command(FINISH_ID, members, NEWEST)
+    transition_command(ClusterTransition::Finish, MembersDigest::of(members.current.keys()))
 }
 
 /// The command that opens a cluster with these members for etcd of a minor version. It is refused
@@ -67,20 +47,10 @@ pub fn finish(members: &Members) -> Command {
 /// [obstacles](Published::obstacles_to_reopen).
 #[must_use]
 pub fn reopen(members: &Members, version: Version) -> Command {
-    command(REOPEN_ID, members, version)
-}
-
-/// The command that stores the [origin](Published::origin) of a cluster that was just closed. It
-/// has no effect below [`Level::CORRECTED`].
-#[must_use]
-pub fn remember_origin(version: Version) -> Command {
-    command(ORIGIN_ID, &Members::default(), version)
-}
-
-/// The transition that a command asks for, if it is [`finish`] or [`reopen`].
-#[must_use]
-pub fn transition(command: &Command) -> Option<ClusterTransition> {
-    parse(command).map(|(transition, _)| transition)
+    transition_command(
+        ClusterTransition::Reopen(version),
+        MembersDigest::of(members.current.keys()),
+    )
 }
 
 /// Makes the engine of a new member that of an open cluster, durably. An engine that has applied an
@@ -132,20 +102,23 @@ impl Published {
 }
 
 impl Work<'_> {
-    /// Applies [`finish`], [`reopen`] or [`remember_origin`]. Returns `None` unless the command is
-    /// one of the first two.
+    /// Stores the version of etcd for which the cluster was open, if the level allows that.
+    pub(crate) fn remember_origin(&mut self, version: Version) {
+        if self.level >= Level::CORRECTED {
+            self.group.tables_mut().put(CLUSTER, ORIGIN, format!("{version}").into_bytes());
+        }
+    }
+
+    /// Applies [`finish`] or [`reopen`].
     pub(crate) fn apply_transition(
         &mut self,
         command: &Command,
-    ) -> Result<Option<Result<Outcome, Refusal>>, Fault> {
-        if let Some((ORIGIN_ID, version, _)) = fields(command)
-            && self.level >= Level::CORRECTED
-        {
-            self.group.tables_mut().put(CLUSTER, ORIGIN, format!("{version}").into_bytes());
-        }
-        let Some((transition, surveyed)) = parse(command) else { return Ok(None) };
-        if surveyed != digest(&self.members) || !self.allows(transition)? {
-            return Ok(Some(Err(Refusal::Unsupported)));
+        transition: ClusterTransition,
+        surveyed: MembersDigest,
+    ) -> Result<Result<Verdict, Refusal>, Fault> {
+        let members = MembersDigest::of(self.members.current.keys());
+        if surveyed != members || !self.allows(transition)? {
+            return Ok(Err(Refusal::Unsupported));
         }
         // Both levels have the rules for imported records, so no key is attached to a missing
         // lease. Apart from checkpoints, the changes fit into one batch.
@@ -171,7 +144,7 @@ impl Work<'_> {
         *self.writers = Writers::default();
         self.floor = Some(self.position);
         self.group.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));
-        Ok(Some(Ok(Outcome::Done)))
+        Ok(Ok(Verdict::Done))
     }
 
     fn allows(&self, transition: ClusterTransition) -> Result<bool, Fault> {
@@ -263,39 +236,4 @@ impl Cluster<'_> {
         }
         Ok(obstacles)
     }
-}
-
-fn command(id: u64, members: &Members, version: Version) -> Command {
-    let member_id = (u64::from(digest(members)) << 32)
-        | (u64::from(version.major) << 16)
-        | u64::from(version.minor);
-    let (action, alarm) = (AlarmAction::Get.into(), AlarmType::None.into());
-    Command { id, alarm: Some(AlarmRequest { action, member_id, alarm }), ..Command::default() }
-}
-
-/// The transition in a command, and the digest of the members for which it was proposed.
-fn parse(command: &Command) -> Option<(ClusterTransition, u32)> {
-    match fields(command)? {
-        (FINISH_ID, _, digest) => Some((ClusterTransition::Finish, digest)),
-        (REOPEN_ID, version, digest) => Some((ClusterTransition::Reopen(version), digest)),
-        _ => None,
-    }
-}
-
-/// The id, the version and the digest with which [`command`] would make this command.
-fn fields(command: &Command) -> Option<(u64, Version, u32)> {
-    let request = command.alarm.as_ref().filter(|one| one.action == i32::from(AlarmAction::Get))?;
-    let [digest @ .., major_high, major_low, minor_high, minor_low] =
-        request.member_id.to_be_bytes();
-    let major = u16::from_be_bytes([major_high, major_low]);
-    let minor = u16::from_be_bytes([minor_high, minor_low]);
-    Some((command.id, Version { major, minor, patch: 0 }, u32::from_be_bytes(digest)))
-}
-
-fn digest(members: &Members) -> u32 {
-    let mut crc = Crc32c::new();
-    for id in members.current.keys() {
-        crc.update(&id.0.to_be_bytes());
-    }
-    crc.finish()
 }

@@ -15,11 +15,11 @@ use proto::V2_DEPTH_MAX;
 use v2store::{Action, Node, Request, Store};
 
 use crate::Command;
-use crate::command::Work;
+use crate::apply::work::Work;
 use crate::halt::Halt;
 use crate::level::Version;
-use crate::members::MemberChange;
 use crate::published::Published;
+use crate::records::members::MemberChange;
 use crate::tables::{CLUSTER, V2_INDEX, damaged, each};
 
 /// From this version on, etcd has no keys of the v2 API, and stops at a request that writes them.
@@ -172,6 +172,16 @@ impl Work<'_> {
         v2store::forget_history(self.group.tables_mut())?;
         self.v2 = Store::open(self.group.tables())?.summary();
         Ok(())
+    }
+
+    /// Opens a new cluster, and counts the changes that etcd's v2 store has had so far.
+    pub(crate) fn open_for_founder(&mut self, version: Version) -> Result<(), Fault> {
+        let record = alloc::format!("{version}").into_bytes();
+        self.group.tables_mut().put(CLUSTER, crate::tables::OPEN, record);
+        self.open_version = Some(version);
+        let members = self.members.current.values();
+        let changes = members.map(|member| 1 + u64::from(!member.client_urls.is_empty()));
+        self.raise_v2_index(changes.sum::<u64>() + u64::from(self.cluster_version.is_some()))
     }
 
     fn raise_v2_index(&mut self, changes: u64) -> Result<(), Fault> {

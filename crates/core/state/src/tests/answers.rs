@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::world::World;
 use crate::check::InvalidRequest;
-use crate::{Command, Outcome, Refusal, check, is_read_only, read};
+use crate::{Command, Refusal, Verdict, check, is_read_only, read};
 
 /// Requests to an etcd 3.5.1, in order, and its responses. Each step contains the method, the
 /// encoded request, and either the encoded response, without the member's fields in the header, or
@@ -75,12 +75,12 @@ fn ask(world: &mut World, method: &str, request: Bytes) -> Result<Bytes, String>
         world.finish_compaction();
     }
     Ok(match outcome.map_err(refused)? {
-        Outcome::Compact(response) => response.encode_to_vec(),
-        Outcome::DeleteRange(response) => response.encode_to_vec(),
-        Outcome::LeaseGrant(response) => response.encode_to_vec(),
-        Outcome::LeaseRevoke(response) => response.encode_to_vec(),
-        Outcome::Put(response) => response.encode_to_vec(),
-        Outcome::Txn(response) => response.encode_to_vec(),
+        Verdict::Compact(response) => response.encode_to_vec(),
+        Verdict::DeleteRange(response) => response.encode_to_vec(),
+        Verdict::LeaseGrant(response) => response.encode_to_vec(),
+        Verdict::LeaseRevoke(response) => response.encode_to_vec(),
+        Verdict::Put(response) => response.encode_to_vec(),
+        Verdict::Txn(response) => response.encode_to_vec(),
         other => unreachable!("{other:?}"),
     }
     .into())

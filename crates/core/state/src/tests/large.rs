@@ -15,7 +15,7 @@ use proto::spliced::Response;
 use units::Revision;
 
 use super::world::{CONFIG, World, all, delete, op, put, range, unspliced};
-use crate::{ANSWER_BYTES_MAX, Command, Export, Machine, Outcome, Published, read};
+use crate::{ANSWER_BYTES_MAX, Command, Export, Machine, Published, Verdict, read};
 
 const KEYS: usize = 30;
 
@@ -147,7 +147,7 @@ fn only_the_member_that_waits_reads_an_answer_and_only_up_to_a_limit() {
         let foreseen = read::may_answer_much(waiting.published(), &txn)
             && read::is_answer_too_large(waiting.published(), &txn).expect("no faults");
         assert_eq!(foreseen, is_foreseen);
-        assert_eq!(waiting.run(of_txn(txn.clone())), Ok(Outcome::Done));
+        assert_eq!(waiting.run(of_txn(txn.clone())), Ok(Verdict::Done));
         let entry = other.command_entry(of_txn(txn));
         let applied = other.machine.apply(other.now, &[entry]).expect("no faults");
         assert!(applied.completions.is_empty(), "an answer was read");
@@ -165,7 +165,7 @@ fn the_previous_versions_of_many_short_keys_are_foreseen_to_be_too_large() {
     let txn = all([op(DeleteRangeRequest { prev_kv: true, ..delete("k", "l") })]);
     assert!(read::may_answer_much(world.published(), &txn));
     assert_eq!(read::is_answer_too_large(world.published(), &txn), Ok(true));
-    assert_eq!(world.run(of_txn(txn)), Ok(Outcome::Done));
+    assert_eq!(world.run(of_txn(txn)), Ok(Verdict::Done));
 }
 
 #[test]

@@ -194,7 +194,7 @@ fn a_lease_with_a_checkpoint_is_renewed_under_the_alarm_nospace() {
     assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), Renewal::NeedsCheckpoint);
     let removal = world.machine.handle_timeout(at(1)).remove(0);
     // A member with little free space proposes only commands without a cost.
-    assert_eq!(crate::quota::cost(&removal), 0);
+    assert_eq!(crate::records::quota::cost(&removal), 0);
     world.run(removal).expect("the alarm allows it");
     assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), Renewal::Renewed { ttl_s: 60 });
 }

@@ -10,7 +10,7 @@ use units::EntryKind;
 
 use super::world::{CONFIG, VERSION, World};
 use crate::{
-    Command, CommonVersion, Config, Halt, Level, Machine, Outcome, Refusal, Version, decode, encode,
+    Command, CommonVersion, Config, Halt, Level, Machine, Refusal, Verdict, Version, decode, encode,
 };
 
 fn common(level: u16) -> Command {
@@ -26,10 +26,10 @@ fn of_level_1() -> Command {
 fn a_command_is_used_from_its_level_on() {
     let mut world = World::new();
     assert_eq!(world.run(of_level_1()), Err(Refusal::Unsupported));
-    assert_eq!(world.run(common(1)), Ok(Outcome::Done));
-    assert_eq!(world.run(of_level_1()), Ok(Outcome::Done));
+    assert_eq!(world.run(common(1)), Ok(Verdict::Done));
+    assert_eq!(world.run(of_level_1()), Ok(Verdict::Done));
     // A newly elected leader may propose a lower level, which has no effect.
-    assert_eq!(world.run(common(0)), Ok(Outcome::Done));
+    assert_eq!(world.run(common(0)), Ok(Verdict::Done));
     assert_eq!(world.published().level, Level(1));
     let world = world.restart(usize::MAX);
     assert_eq!(world.published().level, Level(1));

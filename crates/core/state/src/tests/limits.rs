@@ -18,7 +18,7 @@ use super::database::{dumped, file, loaded};
 use super::world::{CONFIG, VERSION, World, all, bytes, delete, op, put, range};
 use crate::database::{LIMITS, META, STORAGE_VERSION, compare, needed_level};
 use crate::open::{Forbidden, reopen};
-use crate::{Command, Config, Export, Level, Machine, Outcome, Refusal, change_limits};
+use crate::{Command, Config, Export, Level, Machine, Refusal, Verdict, change_limits};
 
 /// Nested prefixes, and siblings that sort between a prefix and its keys.
 const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
@@ -52,7 +52,10 @@ fn write(world: &mut World, ops: &[RequestOp]) -> Result<Option<Bytes>, Refusal>
         }
         _ => Command { txn: Some(all([op(all(ops.to_vec()))])), ..Command::default() },
     };
-    Ok(world.run(command)?.exceeded_quota().map(|quota| quota.prefix))
+    Ok(match world.run(command)? {
+        Verdict::OverQuota(quota) => Some(quota.prefix),
+        _ => None,
+    })
 }
 
 fn live(world: &World) -> Model {
@@ -131,7 +134,9 @@ fn a_refused_write_raises_no_alarm_and_counts_as_refused() {
     world.raise(Level::LIMITS);
     world.run(set_quota("a", None, Some(0))).unwrap();
     let applied = world.apply(Command { put: Some(put("a", "")), ..Command::default() });
-    assert!(applied.completions[0].result.as_ref().unwrap().exceeded_quota().is_some());
+    let verdict = applied.completions[0].result.clone().unwrap();
+    assert!(matches!(verdict, Verdict::OverQuota(_)), "{verdict:?}");
+    assert_eq!(crate::Outcome::try_from(verdict), Err(Refusal::NoSpace));
     assert!(applied.proposals.is_empty() && applied.events.is_empty());
     assert_eq!(applied.tally.commands[crate::CommandKind::Put as usize], [1, 0]);
 }
@@ -142,12 +147,12 @@ fn limits_need_their_level_and_keep_the_cluster_closed() {
     world.raise(Level::MIGRATION);
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
     world.raise(Level::LIMITS);
-    assert_eq!(world.run(limit_user("ann")), Ok(Outcome::Done));
+    assert_eq!(world.run(limit_user("ann")), Ok(Verdict::Done));
     let open = reopen(&world.published().members, VERSION);
     assert!(world.published().obstacles_to_reopen(VERSION).unwrap()[0].contains("limit delete"));
     assert_eq!(world.run(open.clone()), Err(Refusal::Unsupported));
     world.run(change_limits(&LimitChange::DeleteUserLimit("ann".into()))).unwrap();
-    assert_eq!(world.run(open), Ok(Outcome::Done));
+    assert_eq!(world.run(open), Ok(Verdict::Done));
     assert_eq!(world.published().forbids(&limit_user("ann")), Some(Forbidden::Limits));
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
 }
@@ -163,7 +168,7 @@ fn the_number_and_the_names_of_limits_are_bounded() {
         world.run(limit_user(&format!("{number}"))).unwrap();
     }
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::KeyLength));
-    assert_eq!(world.run(limit_user("0")), Ok(Outcome::Done));
+    assert_eq!(world.run(limit_user("0")), Ok(Verdict::Done));
 }
 
 #[test]

@@ -21,7 +21,7 @@ use super::alarms::alarm_command;
 use super::users::{of, securing};
 use super::world::{CONFIG, World};
 use crate::open::seed;
-use crate::{Applied, Command, CommonVersion, Halt, Level, Machine, Outcome, Refusal, Version};
+use crate::{Applied, Command, CommonVersion, Halt, Level, Machine, Refusal, Verdict, Version};
 
 /// A new member of a cluster of etcd with this minor version, before its first entry.
 fn seeded(minor: u16) -> World {
@@ -34,7 +34,7 @@ fn seeded(minor: u16) -> World {
 /// The same member after it has applied the cluster's version.
 fn beside(minor: u16) -> World {
     let mut world = seeded(minor);
-    assert_eq!(world.run_unmarked(plain_version(minor)), Ok(Outcome::Done));
+    assert_eq!(world.run_unmarked(plain_version(minor)), Ok(Verdict::Done));
     world
 }
 
@@ -42,7 +42,7 @@ fn beside(minor: u16) -> World {
 fn secured_beside(minor: u16) -> World {
     let mut world = beside(minor);
     for command in securing() {
-        assert_eq!(world.run_unmarked(command), Ok(Outcome::Done));
+        assert_eq!(world.run_unmarked(command), Ok(Verdict::Done));
     }
     world
 }
@@ -81,7 +81,7 @@ impl World {
         self.apply_bytes(command.encode_to_vec())
     }
 
-    fn run_unmarked(&mut self, command: Command) -> Result<Outcome, Refusal> {
+    fn run_unmarked(&mut self, command: Command) -> Result<Verdict, Refusal> {
         self.apply_unmarked(command).unwrap().completions.remove(0).result
     }
 

@@ -17,7 +17,7 @@ use proto::etcdserverpb::{
 use units::LeaseId;
 
 use super::world::{World, all, delete, op, put, range};
-use crate::{Command, Level, Outcome, Refusal, TokenChange, permit};
+use crate::{Command, Level, Refusal, TokenChange, Verdict, permit};
 
 /// A command of a user.
 pub(super) fn of(user: &str, revision: u64, command: Command) -> Command {
@@ -51,7 +51,7 @@ pub(super) fn secured() -> World {
     assert_eq!(world.run(user_add("root")), Err(Refusal::Unsupported), "the level is too low");
     world.raise(Level::NEWEST);
     for command in securing() {
-        assert_eq!(world.run(command.clone()), Ok(Outcome::Done), "{command:?}");
+        assert_eq!(world.run(command.clone()), Ok(Verdict::Done), "{command:?}");
     }
     world
 }

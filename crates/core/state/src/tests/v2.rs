@@ -35,7 +35,8 @@ fn ready(config: Config) -> World {
 
 fn run(world: &mut World, request: &Request) -> Result<Event, Rejection> {
     let outcome = world.run(v2::command(request)).expect("it is not refused");
-    v2::answer(&outcome).expect("a write has an answer")
+    let crate::Verdict::V2(answer) = outcome else { panic!("a write has no answer: {outcome:?}") };
+    *answer
 }
 
 fn records(machine: &Machine) -> Vec<(Vec<u8>, Vec<u8>)> {

@@ -19,8 +19,8 @@ use proto::spliced;
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 
 use crate::{
-    Applied, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Outcome,
-    Published, Refusal, Version, read,
+    Applied, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Published,
+    Refusal, Verdict, Version, read,
 };
 
 pub(super) const VERSION: Version = Version { major: 3, minor: 7, patch: 0 };
@@ -100,7 +100,7 @@ impl World {
         self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults")
     }
 
-    pub(super) fn run(&mut self, command: Command) -> Result<Outcome, Refusal> {
+    pub(super) fn run(&mut self, command: Command) -> Result<Verdict, Refusal> {
         let mut applied = self.apply(command);
         assert_eq!(applied.completions.len(), 1, "a command has one completion");
         applied.completions.remove(0).result
@@ -116,7 +116,7 @@ impl World {
         request: PutRequest,
     ) -> Result<spliced::PutResponse, Refusal> {
         match self.run(Command { put: Some(request), ..Command::default() })? {
-            Outcome::Put(response) => Ok(response),
+            Verdict::Put(response) => Ok(response),
             other => unreachable!("{other:?}"),
         }
     }
@@ -136,7 +136,7 @@ impl World {
         request: DeleteRangeRequest,
     ) -> Result<spliced::DeleteRangeResponse, Refusal> {
         match self.run(Command { delete_range: Some(request), ..Command::default() })? {
-            Outcome::DeleteRange(response) => Ok(response),
+            Verdict::DeleteRange(response) => Ok(response),
             other => unreachable!("{other:?}"),
         }
     }
@@ -144,12 +144,12 @@ impl World {
     /// A transaction through the log.
     pub(super) fn txn(&mut self, request: TxnRequest) -> Result<spliced::TxnResponse, Refusal> {
         match self.run(Command { txn: Some(request), ..Command::default() })? {
-            Outcome::Txn(response) => Ok(response),
+            Verdict::Txn(response) => Ok(response),
             other => unreachable!("{other:?}"),
         }
     }
 
-    pub(super) fn compact(&mut self, revision: i64) -> Result<Outcome, Refusal> {
+    pub(super) fn compact(&mut self, revision: i64) -> Result<Verdict, Refusal> {
         let compaction = Some(CompactionRequest { revision, physical: false });
         self.run(Command { compaction, ..Command::default() })
     }
@@ -166,7 +166,7 @@ impl World {
     pub(super) fn grant(&mut self, id: i64, ttl: i64) -> Result<i64, Refusal> {
         let lease_grant = Some(LeaseGrantRequest { id, ttl });
         match self.run(Command { lease_grant, ..Command::default() })? {
-            Outcome::LeaseGrant(response) => Ok(response.ttl),
+            Verdict::LeaseGrant(response) => Ok(response.ttl),
             other => unreachable!("{other:?}"),
         }
     }
@@ -174,7 +174,7 @@ impl World {
     pub(super) fn revoke(&mut self, id: i64) -> Result<i64, Refusal> {
         let lease_revoke = Some(LeaseRevokeRequest { id });
         match self.run(Command { lease_revoke, ..Command::default() })? {
-            Outcome::LeaseRevoke(response) => Ok(response.header.expect("there is one").revision),
+            Verdict::LeaseRevoke(response) => Ok(response.header.expect("there is one").revision),
             other => unreachable!("{other:?}"),
         }
     }

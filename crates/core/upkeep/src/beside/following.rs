@@ -74,5 +74,5 @@ fn later(facts: &Facts, versions: &Answers) -> Option<Version> {
     let lowest = versions.keys().map(|id| version(versions, *id)).min()??;
     let lowest = lowest.without_patch().min(newest(facts));
     let is_settled = facts.is_open() && facts.state.downgrade.is_none();
-    (is_settled && lowest > facts.state.cluster_version?).then_some(lowest)
+    (is_settled && Some(lowest) > facts.state.cluster_version).then_some(lowest)
 }

@@ -30,7 +30,7 @@ const REPETITIONS_MAX: usize = 3;
 /// voters, and there is no alarm CORRUPT. Otherwise it is empty.
 type Confirmed = Result<Vec<NodeId>, TaskError>;
 
-/// The regular checks, and those that a promotion requests. Only one runs at a time.
+/// The regular checks, and those that a promotion or a checkpoint requests. One runs at a time.
 #[derive(Default)]
 pub(crate) struct KeyspaceChecks {
     pause: Pause,

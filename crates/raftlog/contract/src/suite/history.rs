@@ -27,7 +27,7 @@ pub fn random_histories_match_a_model<S: Subject>(subject: impl Fn() -> S) {
 struct History {
     /// `None` only while the log is being opened again.
     log: Option<Box<dyn RaftLog>>,
-    random: Random,
+    random: fastrand::Rng,
     seed: u64,
     /// Whether the simulated power failure is scheduled or has happened.
     doomed: bool,
@@ -57,7 +57,7 @@ impl History {
     fn new(log: Box<dyn RaftLog>, seed: u64) -> Self {
         Self {
             log: Some(log),
-            random: Random(seed),
+            random: fastrand::Rng::with_seed(seed),
             seed,
             doomed: false,
             term: 1,
@@ -69,7 +69,7 @@ impl History {
     }
 
     fn step(&mut self, subject: &impl Subject) {
-        let done = match self.random.below(24) {
+        let done = match self.random.u64(..24) {
             0..=9 => self.append(),
             10..=14 => self.sync(),
             15 | 16 => self.trim(),
@@ -83,7 +83,7 @@ impl History {
                 Ok(())
             }
             _ => {
-                self.doomed |= subject.lose_power_after(self.random.below(12));
+                self.doomed |= subject.lose_power_after(self.random.u64(..12));
                 Ok(())
             }
         };
@@ -96,14 +96,14 @@ impl History {
 
     fn append(&mut self) -> Result<(), Fault> {
         let (last, commit, kept) = (self.now().last(), self.hard_state().commit.0, self.kept());
-        let truncates = last > kept && self.random.below(4) == 0;
-        if truncates || self.random.below(10) == 0 {
+        let truncates = last > kept && self.random.u64(..4) == 0;
+        if truncates || self.random.u64(..10) == 0 {
             self.term += 1;
         }
-        let first = if truncates { kept + 1 + self.random.below(last - kept) } else { last + 1 };
-        let new = match self.random.below(5) {
+        let first = if truncates { kept + 1 + self.random.u64(..last - kept) } else { last + 1 };
+        let new = match self.random.u64(..5) {
             0 if !truncates => Vec::new(),
-            _ => entries(self.term, first, first + self.random.below(12)),
+            _ => entries(self.term, first, first + self.random.u64(..12)),
         };
         for one in &new {
             let mut next = self.now().clone();
@@ -111,8 +111,8 @@ impl History {
             next.entries.push(one.clone());
             self.moments.push(next);
         }
-        let hard_state = (self.random.below(3) > 0).then(|| {
-            let commit = commit + self.random.below(self.now().last() - commit + 1);
+        let hard_state = (self.random.u64(..3) > 0).then(|| {
+            let commit = commit + self.random.u64(..self.now().last() - commit + 1);
             super::hard_state(self.term, commit)
         });
         self.hard_states.extend(hard_state.map(|state| (self.moments.len() - 1, state)));
@@ -134,7 +134,7 @@ impl History {
         // A member applies only entries that are durable, and trims only entries that it has
         // applied.
         self.sync()?;
-        let index = from + 1 + self.random.below(commit - from);
+        let index = from + 1 + self.random.u64(..commit - from);
         let term = self.now().term(index).expect("the model holds committed entries");
         self.markers_given.push(marker(term, index));
         self.log().trim(&marker(term, index))?;
@@ -147,7 +147,7 @@ impl History {
     /// Installs a marker above the commit index, sometimes also above the last entry.
     fn install(&mut self) -> Result<(), Fault> {
         let (last, newest, kept) = (self.now().last(), self.hard_state(), self.kept());
-        let index = kept + 1 + self.random.below(last - kept + 20);
+        let index = kept + 1 + self.random.u64(..last - kept + 20);
         self.term += 1;
         let marker = marker(self.term, index);
         self.markers_given.push(marker.clone());
@@ -285,17 +285,4 @@ impl Moment {
 enum Ending {
     Crash,
     Stop,
-}
-
-/// SplitMix64: a small generator that yields the same numbers on every platform.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % limit
-    }
 }

@@ -1,16 +1,23 @@
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use lifecycle::Condition;
 use proto::Method;
 use services::Caller;
 use tonic::{Code, Status};
 
-use super::Standing;
+use crate::calls::need;
 
-const LEADING: Standing = Standing { has_leader: true, is_learner: false };
+const LEADING: Condition = Condition {
+    is_out_of_service: false,
+    is_limited_learner: false,
+    journal_refusal: None,
+    lacks_leader: false,
+};
 
-fn admit(method: Method, headers: &HeaderMap, standing: Standing) -> Result<(), Status> {
-    super::admit(method, &Caller::new(&Arc::default(), headers), headers, standing)
+fn admit(method: Method, headers: &HeaderMap, condition: Condition) -> Result<(), Status> {
+    let caller = Caller::new(&Arc::default(), headers);
+    super::admit(method, headers, condition.obstacle(need(method, &caller)))
 }
 
 fn headers(name: &'static str, value: &[u8]) -> HeaderMap {
@@ -20,7 +27,7 @@ fn headers(name: &'static str, value: &[u8]) -> HeaderMap {
 
 #[test]
 fn a_learner_answers_few_calls() {
-    let learner = Standing { is_learner: true, ..LEADING };
+    let learner = Condition { is_limited_learner: true, ..LEADING };
     let none = HeaderMap::new();
     let answered = Method::all().filter(|method| admit(*method, &none, learner).is_ok());
     // Only serializable ranges are answered, and only the actions of `Downgrade` that examine a
@@ -41,7 +48,7 @@ fn a_learner_answers_few_calls() {
 
 #[test]
 fn a_leader_can_be_required() {
-    let leaderless = Standing { has_leader: false, ..LEADING };
+    let leaderless = Condition { lacks_leader: true, ..LEADING };
     let put = Method::KvPut;
     let required = headers("hasleader", b"true");
     let status = admit(put, &required, leaderless).expect_err("there is no leader");

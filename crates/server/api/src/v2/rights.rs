@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 use tracing::warn;
 
 use crate::identify;
-use crate::service::Service;
+use crate::shared::Shared;
 
 /// What a caller may do.
 pub(super) enum Rights {
@@ -43,7 +43,7 @@ pub(super) enum Access {
 impl Rights {
     /// Checks the credentials of a caller.
     pub(super) async fn of(
-        service: &Service,
+        service: &Shared,
         caller: &Caller,
         basic: Option<&Basic>,
     ) -> Result<Self, Failure> {
@@ -102,7 +102,7 @@ impl Rights {
     /// The caller for changes of members. The table of calls checks it again.
     pub(super) async fn administrator(
         &self,
-        service: &Service,
+        service: &Shared,
         caller: &Caller,
     ) -> Result<Caller, Failure> {
         let (is_enabled, revision) =
@@ -134,7 +134,7 @@ pub(super) fn permitted<T>(
 
 /// The caller's name, if the authentication of the v3 API is enabled and knows it as a root user.
 async fn v3_root(
-    service: &Service,
+    service: &Shared,
     caller: &Caller,
     basic: Option<&Basic>,
 ) -> Result<Option<String>, Status> {
@@ -160,7 +160,7 @@ async fn v3_root(
 
 /// The names of the caller's roles in the v2 API. Wrong credentials give none.
 async fn role_names(
-    service: &Service,
+    service: &Shared,
     caller: &Caller,
     basic: Option<&Basic>,
 ) -> Result<Vec<String>, Status> {
@@ -190,7 +190,7 @@ fn roles_of(user: User) -> Vec<String> {
     user.completed().roles.unwrap_or_default()
 }
 
-fn user(service: &Service, name: &str) -> Result<Option<User>, Status> {
+fn user(service: &Shared, name: &str) -> Result<Option<User>, Status> {
     let found = record(service, &User::path(name), |text| serde_json::from_slice::<User>(text))?;
     // A name such as `../roles/guest` leads to another record.
     Ok(found.filter(|user| user.user == name))
@@ -198,7 +198,7 @@ fn user(service: &Service, name: &str) -> Result<Option<User>, Status> {
 
 /// The record of a user or a role. A malformed one permits nothing.
 fn record<T>(
-    service: &Service,
+    service: &Shared,
     path: &Path,
     parse: impl FnOnce(&[u8]) -> serde_json::Result<T>,
 ) -> Result<Option<T>, Status> {

@@ -17,7 +17,7 @@ use tonic::Status;
 use super::rights::permitted;
 use crate::ends::StreamEnd;
 use crate::error;
-use crate::service::Service;
+use crate::shared::Shared;
 use crate::tenants::WatcherPlace;
 use crate::watch::places::charge_watcher;
 
@@ -35,7 +35,7 @@ const LONG_READS_MAX: usize = 4;
 /// What the watches of a member share.
 #[derive(Clone)]
 pub(super) struct Watchers {
-    service: Service,
+    service: Shared,
     /// The index of the store. A write of the v3 API does not change it, and so wakes no watch.
     index: watch::Receiver<u64>,
     open: Arc<Gauge>,
@@ -58,7 +58,7 @@ struct Waiting {
 
 impl Watchers {
     /// Follows the index of the store as long as this or a clone exists.
-    pub(super) fn new(service: &Service) -> Self {
+    pub(super) fn new(service: &Shared) -> Self {
         let mut published = service.handle.watch_published();
         let (sender, index) = watch::channel(0_u64);
         tokio::spawn(async move {

@@ -10,11 +10,18 @@ fn usual() -> ChosenStores {
 }
 
 fn look_with(root: &Path, chosen: &ChosenStores) -> Result<DataDir, Error> {
-    DataDir::inspect(&DataLocation { root, wal_dir: None, skips_syncs: false }, chosen)
+    let data = DataDir::at(&DataLocation { root, wal_dir: None, skips_syncs: false }, chosen);
+    data.inspect(chosen).map(|_| data)
 }
 
 fn inspect(root: &Path) -> Result<DataDir, String> {
     look_with(root, &usual()).map_err(|error| error.to_string())
+}
+
+/// Whether the directory has an engine, and whether it has a log.
+fn stores(data: &DataDir) -> (bool, bool) {
+    let contents = data.inspect(&usual()).expect("it is ours");
+    (contents.has_engine, contents.has_log)
 }
 
 #[test]
@@ -22,18 +29,17 @@ fn a_new_directory_is_made() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let dir = temporary.path().join("a/b");
     let data = inspect(&dir).expect("the directory is empty");
-    assert!(!data.has_engine && !data.has_log && data.log == dir.join("member/wal"));
+    assert_eq!((stores(&data), &data.log), ((false, false), &dir.join("member/wal")));
     assert!(!temporary.path().join("a").exists(), "it was only looked at");
     data.make(&usual()).expect("it can be made");
     assert!(dir.join("member").is_dir());
     // The directories of the engine and the log show that the member has been started.
     fs::create_dir_all(&data.engine).expect("it can be created");
     fs::create_dir_all(&data.log).expect("it can be created");
-    let data = inspect(&dir).expect("it is ours");
-    assert!(data.has_engine && !data.has_log);
+    assert_eq!(stores(&data), (true, false));
     fs::write(data.log.join("0000000000000000-0000000000000000.wal"), "")
         .expect("it can be written");
-    assert!(inspect(&dir).expect("it is ours").has_log);
+    assert_eq!(stores(&data), (true, true));
 }
 
 #[test]
@@ -72,14 +78,13 @@ fn a_file_system_may_lack_links_and_syncs_of_directories() {
 }
 
 #[test]
-fn a_log_without_its_engine_is_refused() {
+fn a_log_without_its_engine_is_noticed() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let log = temporary.path().join("member/wal");
     fs::create_dir_all(&log).expect("it can be created");
     fs::write(log.join("0000000000000000-0000000000000000.wal"), "").expect("it can be written");
     fs::create_dir(temporary.path().join("member/spool")).expect("it can be created");
-    let error = inspect(temporary.path()).expect_err("the engine is missing");
-    assert!(error.ends_with("of the backend is missing"), "{error}");
+    assert_eq!(stores(&inspect(temporary.path()).expect("it is ours")), (false, true));
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use lifecycle::survey::Others;
 use state::Member;
 
 use super::beside::OpenImport;
@@ -28,19 +29,6 @@ pub struct Adoption {
     pub learners_max: usize,
     /// The parts of the member.
     pub chosen: ChosenStores,
-}
-
-/// What the other members do while a directory of etcd is converted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Others {
-    /// They are stopped, or were converted while all were stopped. The cluster becomes closed.
-    Stopped,
-    /// They run etcd, or etcdd in an open cluster. The member continues in that cluster.
-    Running {
-        /// Names an etcd that does not check all permissions in transactions. The conversion then
-        /// fails if authentication is enabled.
-        outdated: Option<String>,
-    },
 }
 
 /// Finds out what these members do.
@@ -108,6 +96,15 @@ enum Task {
 }
 
 impl Adoption {
+    /// Whether [`adopt`] has anything to do.
+    ///
+    /// # Errors
+    ///
+    /// When the directory cannot be read.
+    pub fn is_needed(&self) -> Result<bool, Error> {
+        Ok(self.task()?.is_some())
+    }
+
     fn task(&self) -> Result<Option<Task>, Error> {
         let owner = Owner::of(&self.data_dir)?;
         if owner == Owner::Converting {

@@ -155,7 +155,9 @@ impl<'a> Departure<'a> {
     fn check_open(&self) -> Result<(), Error> {
         let (root, log) = (&self.stopped.root, self.source.log());
         let location = DataLocation { root, wal_dir: Some(log), skips_syncs: false };
-        if DataDir::inspect(&location, &self.stopped.chosen)?.needs_repair() {
+        let chosen = &self.stopped.chosen;
+        let contents = DataDir::at(&location, chosen).inspect(chosen)?;
+        if contents.note.is_some() || !contents.has_engine {
             return Err(Error::DataDir(format!(
                 "the data in {} is damaged or outdated: replace this member",
                 root.display()

@@ -51,7 +51,12 @@ impl Fixture {
     }
 
     fn data(&self) -> Result<DataDir, Error> {
-        DataDir::inspect_for_journal(&self.site(), &self.chosen)
+        self.data_for(&self.chosen)
+    }
+
+    fn data_for(&self, chosen: &ChosenStores) -> Result<DataDir, Error> {
+        let data = DataDir::at(&self.site(), chosen);
+        data.inspect(chosen).map(|_| data)
     }
 
     fn open(&self) -> Result<LocalCopy, Error> {
@@ -109,7 +114,7 @@ fn a_damaged_engine_is_set_aside_and_the_witness_stays() {
         let data = fixture.data().unwrap();
         let former = data.member.join("repair/former");
         if is_noted {
-            data.note_damage("a read has failed").unwrap();
+            data.leave_note(lifecycle::RepairNote::Damaged, "a read has failed").unwrap();
         }
         let copy = LocalCopy::open(&data, || {
             if !former.exists() {
@@ -120,7 +125,7 @@ fn a_damaged_engine_is_set_aside_and_the_witness_stays() {
         let copy = copy.unwrap();
         assert_eq!((copy.has_state(), copy.cluster()), (false, Some(CLUSTER)));
         assert_eq!(copy.begin(CLUSTER).unwrap().1.hard_state, REIGN);
-        assert_eq!(data.damage(), Ok(None));
+        assert_eq!(data.inspect(&fixture.chosen).unwrap().note, None);
     }
 }
 
@@ -161,9 +166,9 @@ fn a_witness_that_is_changed_or_removed_is_refused() {
 #[test]
 fn raft_and_a_journal_refuse_the_directories_of_each_other() {
     let raft = Parts::compiled_in().choose(None, None).unwrap();
-    assert_refused(DataDir::inspect(&Fixture::used().site(), &raft), "needs --consensus=journal");
+    assert_refused(Fixture::used().data_for(&raft), "needs --consensus=journal");
     let fixture = Fixture::empty();
-    DataDir::inspect(&fixture.site(), &raft).unwrap().make(&raft).unwrap();
+    fixture.data_for(&raft).unwrap().make(&raft).unwrap();
     assert_refused(fixture.data(), "etcdutl snapshot restore --journal");
     let fixture = Fixture::empty();
     fs::create_dir_all(fixture.root.join("member/snap")).unwrap();

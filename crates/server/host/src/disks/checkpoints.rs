@@ -10,11 +10,10 @@ use go::{format_duration, format_size};
 use hosting::checkpoint::{self, StoreError};
 use hosting::{Spool, entropy};
 use journal::{Checkpoint, CheckpointId, Error, Fault, FaultKind, Fence, Head, Journal};
+use lifecycle::checkpoints::StateSummary;
 use node::{Event, checkpoint_header};
 use parking_lot::Mutex;
 use pipeline::OrderWork;
-use proto::etcdserverpb::AlarmType;
-use state::Published;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -27,10 +26,6 @@ use crate::latest::{JournalAccess, JournalHealth, Latest};
 use crate::monitoring::Metrics;
 use crate::queues::Queues;
 use crate::shutdown::Shutdown;
-
-/// The pause after a checkpoint that was not stored, in election timeouts. Each attempt can read
-/// the whole state, and the journal only grows meanwhile.
-const RETRY_AFTER_TIMEOUTS: u32 = 10;
 
 /// Stores and fetches checkpoints.
 pub(crate) struct Checkpoints {
@@ -67,7 +62,7 @@ impl<T> Wanted<T> {
         self.arrived.notify_one();
     }
 
-    async fn next(&self) -> T {
+    pub(crate) async fn next(&self) -> T {
         loop {
             let request = self.request.lock().take();
             match request {
@@ -81,42 +76,48 @@ impl<T> Wanted<T> {
 impl Checkpoints {
     /// Requests a checkpoint if the head after an append of this member shows that one is due.
     pub(crate) fn note_append(&self, fence: Fence, head: &Head) {
-        if head.bytes > self.bytes_min && self.latest.peek(|state| self.is_due(head, state)) {
+        let is_due =
+            || self.latest.peek(|state| StateSummary::of(state)).is_due(head, self.bytes_min);
+        if head.bytes > self.bytes_min && is_due() {
             self.to_store.set(fence);
         }
     }
 
-    /// Works until the member stops. No view of the engine and no file is in use afterwards.
-    pub(crate) async fn run(self: Arc<Self>) {
-        let storing = async {
-            while let Some(fence) = self.shutdown.unless_stopped(self.to_store.next()).await {
-                let Some(stored) = self.blocking(move |this| this.store(fence)).await else {
-                    break;
-                };
-                if let Err(error) = stored {
-                    warn!("error" = %error, "failed to store a checkpoint; retrying");
-                    let pause = sleep(self.election_timeout * RETRY_AFTER_TIMEOUTS);
-                    self.shutdown.unless_stopped(pause).await;
+    /// Fetches checkpoints until the member stops. No file is in use afterwards.
+    pub(crate) async fn fetch_wanted(self: Arc<Self>) {
+        let mut logged = None;
+        while let Some(wanted) = self.shutdown.unless_stopped(self.to_fetch.next()).await {
+            let Some(fetched) = self.blocking(move |this| this.fetch(wanted)).await else { break };
+            if let Err(error) = &fetched {
+                if logged.as_ref() != Some(error) {
+                    warn!("error" = %error, "failed to fetch a checkpoint; retrying");
                 }
+                self.shutdown.unless_stopped(sleep(self.election_timeout)).await;
             }
-        };
-        let fetching = async {
-            let mut logged = None;
-            while let Some(wanted) = self.shutdown.unless_stopped(self.to_fetch.next()).await {
-                let Some(fetched) = self.blocking(move |this| this.fetch(wanted)).await else {
-                    break;
-                };
-                if let Err(error) = &fetched {
-                    if logged.as_ref() != Some(error) {
-                        warn!("error" = %error, "failed to fetch a checkpoint; retrying");
-                    }
-                    self.shutdown.unless_stopped(sleep(self.election_timeout)).await;
-                }
-                logged = fetched.err();
-                self.queues.orderer.post(OrderWork::Journal(JournalEvent::Fetched));
-            }
-        };
-        tokio::join!(storing, fetching);
+            logged = fetched.err();
+            self.queues.orderer.post(OrderWork::Journal(JournalEvent::Fetched));
+        }
+    }
+
+    /// Makes a call as the leader; `None` if the member has stopped meanwhile.
+    pub(crate) async fn write(
+        self: &Arc<Self>,
+        fence: Fence,
+        call: impl FnOnce(&mut dyn Journal) -> Result<Head, Error> + Send + 'static,
+    ) -> Option<Result<Head, Error>> {
+        let written = self.blocking(move |this| this.as_leader(fence, call)).await?;
+        Some(written.inspect(|head| self.health.note_head(*head)))
+    }
+
+    /// Stores the published state as pieces; `None` if the member has stopped meanwhile.
+    pub(crate) async fn store(self: &Arc<Self>, fence: Fence) -> Option<Result<Checkpoint, Error>> {
+        self.blocking(move |this| this.as_leader(fence, |journal| this.store_pieces(journal))).await
+    }
+
+    /// Counts and logs a checkpoint that has replaced the entries.
+    pub(crate) fn report(&self, checkpoint: &Checkpoint, took: Duration) {
+        self.metrics.journal.checkpoints.add(1);
+        log(checkpoint, took, "stored a checkpoint, and trimmed the journal");
     }
 
     /// Runs work on a thread for blocking calls; `None` if the member has stopped meanwhile.
@@ -130,55 +131,31 @@ impl Checkpoints {
         done.filter(|_| !self.shutdown.has_stopped())
     }
 
-    /// Whether the journal has outgrown the state. The alarm CORRUPT prevents a checkpoint, because
-    /// every new member would begin with the data that may be wrong.
-    fn is_due(&self, head: &Head, state: &Published) -> bool {
-        head.bytes > self.bytes_min.max(state.size() / 2)
-            && state.applied.index > head.trimmed
-            && !state.alarms.any(AlarmType::Corrupt)
-    }
-
-    /// Stores the published state, and trims the journal. Ends early if this member does not lead.
-    fn store(&self, fence: Fence) -> Result<(), Fault> {
+    /// Makes calls. They end early, as fenced, if this member does not lead.
+    fn as_leader<T>(
+        &self,
+        fence: Fence,
+        calls: impl FnOnce(&mut dyn Journal) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let leads = || {
             let leadership = self.latest.leading().leadership;
             (leadership.term, leadership.leader) == (fence.term, Some(fence.leader))
         };
-        match self.store_with(&mut self.connect(&leads), fence) {
-            Err(Error::Unknown(fault)) if leads() => Err(fault),
-            // The next leader stores its own checkpoint.
-            _ => Ok(()),
-        }
+        let result = calls(&mut self.connect(&leads));
+        result.map_err(|error| if leads() { error } else { Error::Fenced })
     }
 
-    fn store_with(&self, journal: &mut dyn Journal, fence: Fence) -> Result<(), Error> {
-        // This removes the pieces of attempts that have failed. Its head also shows if the request
-        // is older than the last checkpoint.
-        let head = journal.trim(fence)?;
-        let (began, state) = (Instant::now(), self.latest.published());
-        if !self.is_due(&head, &state) {
-            return Ok(());
-        }
+    fn store_pieces(&self, journal: &mut dyn Journal) -> Result<Checkpoint, Error> {
+        let state = self.latest.published();
         let records = self.pace.awaited_records(Box::new(state::Export::new(&state)));
         let (id, marker) = (CheckpointId(entropy()), machine_etcd::marker(&state));
-        let stored = match checkpoint::store(journal, id, &marker, records) {
-            Ok(stored) => stored,
-            Err(StoreError::Journal(fault)) => return Err(fault.into()),
-            Err(StoreError::Engine(fault)) => {
+        checkpoint::store(journal, id, &marker, records).map_err(|error| match error {
+            StoreError::Journal(fault) => fault.into(),
+            StoreError::Engine(fault) => {
                 self.shutdown.stop(fault.into());
-                return Ok(());
+                Error::Fenced
             }
-        };
-        drop(state);
-        // Storing can take minutes. An alarm that was raised meanwhile may be about this state.
-        if self.latest.peek(|state| state.alarms.any(AlarmType::Corrupt)) {
-            return Ok(());
-        }
-        journal.put_checkpoint(fence, stored)?;
-        self.health.note_head(journal.trim(fence)?);
-        self.metrics.journal.checkpoints.add(1);
-        log(&stored, began, "stored a checkpoint, and trimmed the journal");
-        Ok(())
+        })
     }
 
     /// Reads a checkpoint into the spool, and offers it to the node.
@@ -198,7 +175,7 @@ impl Checkpoints {
         };
         self.health.works(JournalAccess::Data);
         self.metrics.spooled.took(began.elapsed());
-        log(&wanted, began, "fetched a checkpoint");
+        log(&wanted, began.elapsed(), "fetched a checkpoint");
         let from = self.latest.identity.node;
         let header = checkpoint_header(from, &marker);
         self.queues.post(Event::SnapshotReceived { from, header, spool });
@@ -227,11 +204,11 @@ impl Checkpoints {
     }
 }
 
-fn log(checkpoint: &Checkpoint, began: Instant, message: &str) {
+fn log(checkpoint: &Checkpoint, took: Duration, message: &str) {
     info!(
         "index" = checkpoint.position.index.0,
         "size" = format_size(checkpoint.bytes),
-        "took" = format_duration(began.elapsed()),
+        "took" = format_duration(took),
         "{message}"
     );
 }

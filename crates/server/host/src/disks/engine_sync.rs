@@ -13,7 +13,7 @@ use node::{Event, TrimPolicy};
 use units::{Entry, Index};
 
 use super::Stores;
-use crate::error::{Ending, StopReason};
+use crate::error::StopReason;
 use crate::latest::Latest;
 use crate::queues::Queues;
 use crate::shutdown::Shutdown;
@@ -61,7 +61,8 @@ impl EngineSync {
     fn syncs_at_end(&self) -> bool {
         let reason = self.shutdown.watch_reason().borrow().clone();
         reason.is_none_or(|reason| {
-            let is_intact = reason == StopReason::Removed || Ending::from(reason).is_journal_loss();
+            let is_intact =
+                reason == StopReason::Removed || matches!(reason, StopReason::JournalLoss(_));
             is_intact && self.latest.journal.is_some()
         })
     }

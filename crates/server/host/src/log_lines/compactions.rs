@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use go::{format_duration, format_size};
-use state::{Command, Outcome, Refusal, Retention};
+use state::{Command, Refusal, Retention, Verdict};
 use tracing::{info, warn};
 use units::Revision;
 
@@ -64,7 +64,7 @@ impl AutoCompaction {
     }
 
     /// Logs the outcome.
-    pub(crate) fn end(self, outcome: &Result<Outcome, Error>) {
+    pub(crate) fn end(self, outcome: &Result<Verdict, Error>) {
         let (mode, period, kept) = self.kind();
         match outcome {
             // A client may have compacted to the same revision or a later one.

@@ -1,7 +1,6 @@
 //! Requests about leases. Only the leader knows the deadlines of leases, so other members ask it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use machine_etcd::{Answer as Reading, Request};
@@ -40,8 +39,6 @@ pub(crate) struct Leases {
     pub(crate) peers: Arc<Peers>,
     pub(crate) reads: Arc<Reads>,
     pub(crate) requests: Arc<Requests>,
-    /// The number of the node's stalls after which a quorum has confirmed its leadership.
-    pub(crate) confirmed_stalls: AtomicU64,
 }
 
 impl Leases {
@@ -221,13 +218,11 @@ impl Leases {
     /// Makes sure that this member still leads. If it has stalled since a quorum confirmed that,
     /// another leader may have been elected, so this asks a quorum again.
     async fn ensure_leadership(&self) -> Result<(), Error> {
-        let stalls = self.requests.effects.stalls();
-        if stalls == Some(self.confirmed_stalls.load(Ordering::Relaxed)) {
-            return Ok(());
-        }
+        let effects = &self.requests.effects;
+        let Some(stalls) = effects.stalls.unconfirmed(effects.clock.now()) else { return Ok(()) };
         let span = self.config.request_timeout;
         self.requests.linearize(span).await.map_err(|_| Error::NotPrimary)?;
-        self.confirmed_stalls.fetch_max(stalls.unwrap_or(0), Ordering::Relaxed);
+        effects.stalls.confirm(stalls);
         Ok(())
     }
 

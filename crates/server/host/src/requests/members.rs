@@ -1,13 +1,14 @@
 //! Changes of members, and whether they are safe.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use state::{Level, Member, MemberChange, Members, Refusal};
+use lifecycle::changes::ChangeRules;
+use state::{Level, MemberChange, Members, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use tracing::{error, warn};
 use units::NodeId;
-use upkeep::HEALTHY_AFTER;
 use upkeep::question::{Answer, Question};
 
 use super::Requests;
@@ -28,6 +29,7 @@ pub(crate) struct MemberChanges {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) requests: Arc<Requests>,
+    pub(crate) rules: ChangeRules,
     /// Is held while a learner is added.
     pub(crate) adding: Mutex<()>,
 }
@@ -43,16 +45,10 @@ impl MemberChanges {
             MemberChange::Add(member) if member.is_learner => self.admit_learner(&change).await?,
             _ => None,
         };
-        match &change {
-            MemberChange::Add(member) => self.may_add(member),
-            MemberChange::Promote { id } => return self.promote(*id, None).await,
-            MemberChange::Remove { id } => self.may_remove(*id),
-            MemberChange::Update { .. } => Ok(()),
+        match change {
+            MemberChange::Promote { id } => self.promote(id, None).await,
+            _ => self.change_if_safe(&change).await,
         }
-        .inspect_err(|error| {
-            log_lines::members::unsafe_change(self.latest.identity.node, &change, *error)
-        })?;
-        self.change_and_log(&change).await
     }
 
     /// Applies this member's limit of learners, where the state machine applies none. The guard
@@ -73,10 +69,17 @@ impl MemberChanges {
         }
     }
 
-    async fn change_and_log(&self, change: &MemberChange) -> Result<Arc<Members>, Error> {
+    async fn change_if_safe(&self, change: &MemberChange) -> Result<Arc<Members>, Error> {
+        let node = self.latest.identity.node;
+        let members = self.latest.peek(|state| Arc::clone(&state.members));
+        let connected_for =
+            |id| if id == node { Some(Duration::MAX) } else { self.peers.connected_for(id) };
+        self.rules
+            .check(change, &members, connected_for)
+            .inspect_err(|error| log_lines::members::unsafe_change(node, change, *error))?;
         let outcome = self.requests.change(change).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
-            log_lines::members::decided(self.latest.identity.node, change);
+            log_lines::members::decided(node, change);
         }
         outcome
     }
@@ -88,8 +91,8 @@ impl MemberChanges {
         id: NodeId,
         token: Option<&str>,
     ) -> Result<Arc<Members>, Error> {
-        // With a journal, no member is a learner, so the leader need not be asked.
-        if self.latest.leads() || self.latest.journal.is_some() {
+        // Members that register themselves are no learners, so the leader need not be asked.
+        if self.latest.leads() || self.rules.members_register {
             match self.promote_here(id).await {
                 // This member has just lost the leadership, so the new leader is asked.
                 Err(Error::NotLeader) => {}
@@ -112,7 +115,7 @@ impl MemberChanges {
 
     /// Makes a learner a voter, on the leader.
     pub(crate) async fn promote_here(&self, id: NodeId) -> Result<Arc<Members>, Error> {
-        if self.latest.journal.is_some() {
+        if self.rules.members_register {
             return Err(Error::NotCapable);
         }
         let promoted = self.promote_if_ready(id).await;
@@ -144,89 +147,6 @@ impl MemberChanges {
             );
             return Err(Error::LearnerNotReady);
         }
-        let change = MemberChange::Promote { id };
-        // The learner counts as started, because it has nearly all of the leader's log.
-        if self.config.strict_changes && started(&members, None) + 1 < quorum(members.voters() + 1)
-        {
-            log_lines::members::unsafe_change(
-                self.latest.identity.node,
-                &change,
-                Error::NotEnoughStarted,
-            );
-            return Err(Error::NotEnoughStarted);
-        }
-        self.change_and_log(&change).await
+        self.change_if_safe(&MemberChange::Promote { id }).await
     }
-
-    /// Checks that the cluster can add this member. A new voter raises the quorum at once, but
-    /// counts towards it only after it has started.
-    fn may_add(&self, member: &Member) -> Result<(), Error> {
-        if self.latest.journal.is_some() {
-            warn!("cannot add a member: with a journal, each member registers itself at its start");
-            return Err(Error::NotCapable);
-        }
-        let members = Arc::clone(&self.latest.published().members);
-        if let Some(max) = self.config.members_max.filter(|max| members.current.len() >= *max) {
-            warn!(max, "cannot add a member: the part chosen by --consensus allows no more");
-            return Err(Error::NotCapable);
-        }
-        if !self.config.strict_changes {
-            return Ok(());
-        }
-        let (voters, started) = (members.voters(), started(&members, None));
-        // As in etcd, a single voter may add a second one, although the cluster has no quorum until
-        // that one has started.
-        let alone = voters == 1 && started == 1;
-        if !member.is_learner && !alone && started < quorum(voters + 1) {
-            return Err(Error::NotEnoughStarted);
-        }
-        if voters > 1 && self.healthy(&members) < quorum(voters + 1) {
-            return Err(Error::Unhealthy);
-        }
-        Ok(())
-    }
-
-    /// Checks that the remaining voters can form a quorum. If the removed member is disconnected,
-    /// the cluster already works without it, so only a connected one can cost it the quorum.
-    fn may_remove(&self, id: NodeId) -> Result<(), Error> {
-        let members = Arc::clone(&self.latest.published().members);
-        let is_voter = members.current.get(&id).is_some_and(|member| !member.is_learner);
-        if !self.config.strict_changes || !is_voter {
-            return Ok(());
-        }
-        // The last voter cannot be removed, because `quorum(0)` is 1.
-        let left = members.voters() - 1;
-        if started(&members, Some(id)) < quorum(left) {
-            return Err(Error::NotEnoughStarted);
-        }
-        let is_away = !self.peers.is_connected(id);
-        // `healthy` counts the removed member as well, so one more is needed.
-        if !is_away && self.healthy(&members) < 1 + quorum(left) {
-            return Err(Error::Unhealthy);
-        }
-        Ok(())
-    }
-
-    fn healthy(&self, members: &Members) -> usize {
-        let voters = members.current.iter().filter(|(_, member)| !member.is_learner);
-        let voters: Vec<NodeId> = voters.map(|(id, _)| *id).collect();
-        self.peers.connected(&voters, HEALTHY_AFTER)
-    }
-}
-
-/// How many voters other than `but` have ever started. A member that has started has published its
-/// name.
-fn started(members: &Members, but: Option<NodeId>) -> usize {
-    let has_started =
-        |(id, member): &(&NodeId, &Member)| Some(**id) != but && is_started_voter(member);
-    members.current.iter().filter(has_started).count()
-}
-
-fn is_started_voter(member: &Member) -> bool {
-    !member.is_learner && !member.name.is_empty()
-}
-
-/// A majority of this many voters.
-fn quorum(voters: usize) -> usize {
-    voters / 2 + 1
 }

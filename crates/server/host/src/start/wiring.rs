@@ -5,6 +5,8 @@ use std::sync::atomic::AtomicU64;
 
 use budget::Memory;
 use hosting::{Clock, Ids, Spool};
+use lifecycle::Stalls;
+use lifecycle::changes::ChangeRules;
 use node::Event;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Mutex, Semaphore, mpsc};
@@ -24,8 +26,8 @@ use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
 use crate::requests::{
-    Answers, Handover, Leases, MemberChanges, ReadGroups, Registration, Requests, full_journal,
-    own_proposals, v2_expiry,
+    Answers, Handover, Leases, MemberChanges, ReadGroups, Registration, Requests, checkpointing,
+    full_journal, own_proposals, v2_expiry,
 };
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
@@ -97,7 +99,11 @@ impl Foundation {
 
         let threads = Threads::start(&effects, space);
         let registration = self.spawn_proposers(&effects, &upkeep.requests, proposals);
-        let checkpoints = effects.journal.as_ref().map(|jobs| Arc::clone(&jobs.checkpoints).run());
+        let checkpoints = effects.journal.as_ref().map(|jobs| {
+            let (store, requests) = (Arc::clone(&jobs.checkpoints), Arc::clone(&upkeep.requests));
+            let storing = checkpointing::run(Arc::clone(&store), requests, Arc::clone(&answers));
+            async { tokio::join!(storing, store.fetch_wanted()).0 }
+        });
         self.spawn_tasks(&effects, Arc::clone(&upkeep.handover));
         let teardown = wire!(Teardown {
             self: [latest, queues, stores, runtime],
@@ -163,8 +169,7 @@ impl Foundation {
             snapshot_states: parking_lot::Mutex::default(),
             lease_memory: LeaseMemory::new(&self.memory, self.latest.published().leases),
             tokens: Arc::new(Tokens::new(config.token_ttl)),
-            stalls: AtomicU64::new(0),
-            timers_handled_ms: AtomicU64::new(0)
+            stalls: Stalls::new(config.consensus.heartbeat)
         }));
         if let Some(journaling) = &self.journaling {
             journal_calls::start(&effects, Arc::clone(&journaling.open), queued_calls);
@@ -226,11 +231,16 @@ impl Foundation {
         }));
         let leases = Arc::new(wire!(Leases {
             effects: [config, latest, metrics, peers, reads];
-            requests: Arc::clone(&requests), confirmed_stalls: AtomicU64::new(0)
+            requests: Arc::clone(&requests)
         }));
         let members = Arc::new(wire!(MemberChanges {
             requests: [config, latest, metrics, peers];
-            requests: Arc::clone(&requests), adding: Mutex::default()
+            requests: Arc::clone(&requests), adding: Mutex::default(),
+            rules: ChangeRules {
+                is_strict: self.config.strict_changes,
+                members_max: self.config.members_max,
+                members_register: self.journaling.is_some(),
+            }
         }));
         let answers = wire!(Answers {
             self: [ids, latest, metrics, queues],

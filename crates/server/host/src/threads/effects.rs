@@ -1,7 +1,6 @@
 //! Carries out the pipeline's effects with threads, disks and the transport.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -11,6 +10,7 @@ use bytes::Bytes;
 use consensus::JournalEffect;
 use hosting::{BlockingQueue, Clock, Export, Spool, on_the_wire, read_entries};
 use journal::RequestTicket;
+use lifecycle::Stalls;
 use machine::Snapshot;
 use machine_etcd::{Context, Effect as MachineEffect, Request, upkeep_event};
 use node::{Event, Marker, SpoolTicket, Ticket};
@@ -68,10 +68,6 @@ impl JournalJobs {
     }
 }
 
-/// If a leader has not handled its timers for this many heartbeat intervals, another leader may
-/// have been elected.
-const HEARTBEATS_MISSED_MAX: u32 = 3;
-
 /// The key of the field `put`. Fields are encoded in the order of their numbers, so an encoded put
 /// begins with it, and its header follows.
 const PUT_KEY: u8 = 4 << 3 | 2;
@@ -103,10 +99,7 @@ pub(crate) struct Effects {
     /// The state of each peer's newest snapshot in an open cluster. The records of the snapshot
     /// keep that state alive.
     pub(crate) snapshot_states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
-    /// When the node last handled its timers, in milliseconds.
-    pub(crate) timers_handled_ms: AtomicU64,
-    /// How often the node has handled its timers so late that another leader may have been elected.
-    pub(crate) stalls: AtomicU64,
+    pub(crate) stalls: Stalls,
 }
 
 impl Environment for Effects {
@@ -175,7 +168,12 @@ impl Environment for Effects {
             Effect::Journal(effect) => self.use_journal(effect)?,
             Effect::Leadership(leadership) => self.latest.set_leadership(leadership),
             Effect::LeaderReady { .. } => self.latest.set_ready(),
-            Effect::Outdated { leader, index } => return Err(StopReason::outdated(leader, index)),
+            Effect::ForeignHistory { leader, committed, seen } => {
+                return Err(StopReason::ForeignHistory { leader, committed, seen });
+            }
+            Effect::Outdated { leader, index } => {
+                return Err(StopReason::LostAcknowledgedEntries { leader, index });
+            }
             Effect::ReadLog { first, last, bytes_max } => self.read_log(first, last, bytes_max),
             Effect::Removed => self.shutdown.stop_removed(),
             Effect::Send { to, lane, frame } => {
@@ -187,8 +185,9 @@ impl Environment for Effects {
             Effect::SnapshotInstalled { marker } => {
                 log_lines::applied_snapshot(&self.latest, marker);
                 let removed = self.spool.installed();
-                removed
-                    .map_err(|error| StopReason::io("removing an installed snapshot", &error))?;
+                removed.map_err(|error| {
+                    crate::error::io_failure("removing an installed snapshot", &error)
+                })?;
             }
             // Only upkeep asks for this.
             Effect::StatusReported { .. } => {}
@@ -208,8 +207,8 @@ impl Environment for Effects {
         // The spool records the installation durably before the engine changes. After a crash, this
         // record explains why the engine is ahead of the log.
         let records = self.spool.install(spool, marker.position.index, &TABLES);
-        let records =
-            records.map_err(|error| StopReason::io("opening a received snapshot", &error))?;
+        let records = records
+            .map_err(|error| crate::error::io_failure("opening a received snapshot", &error))?;
         Ok(Box::new(records))
     }
 }
@@ -313,27 +312,9 @@ impl Effects {
         Ok(())
     }
 
-    /// The number of times that the node has stalled; `None` while it stalls. After each, it can
-    /// take itself for the leader until the first answer of a peer arrives.
-    pub(crate) fn stalls(&self) -> Option<u64> {
-        let is_stalled = self.is_stalled_at(self.clock.now());
-        (!is_stalled).then(|| self.stalls.load(Ordering::SeqCst))
-    }
-
-    fn is_stalled_at(&self, now: Time) -> bool {
-        let handled = Duration::from_millis(self.timers_handled_ms.load(Ordering::SeqCst));
-        now.0.saturating_sub(handled) > self.config.consensus.heartbeat * HEARTBEATS_MISSED_MAX
-    }
-
     /// Counts if a leader has handled its timers so late that its followers missed a heartbeat.
     fn note_timers_handled(&self, now: Time) {
-        // This comes first, so that no thread sees the timers handled and the stall uncounted.
-        if self.is_stalled_at(now) {
-            self.stalls.fetch_add(1, Ordering::SeqCst);
-        }
-        let ms = u64::try_from(now.0.as_millis()).unwrap_or(u64::MAX);
-        let former = Duration::from_millis(self.timers_handled_ms.swap(ms, Ordering::SeqCst));
-        let is_late = now.0.saturating_sub(former) > 2 * self.config.consensus.heartbeat;
+        let is_late = self.stalls.timers_handled(now) > 2 * self.config.consensus.heartbeat;
         if is_late && self.latest.leads() && self.latest.published().members.current.len() > 1 {
             self.metrics.late_heartbeats.add(1);
         }
@@ -354,7 +335,7 @@ impl Effects {
                     "evidence" = %loss,
                     "the journal's database has lost acknowledged entries; stopping"
                 );
-                return Err(StopReason::lost(loss));
+                return Err(StopReason::JournalLoss(loss));
             }
         }
         Ok(())
@@ -365,7 +346,7 @@ impl Effects {
         if published.open_version().is_some()
             && self.peers.transport().is_some_and(|transport| !transport.speaks_etcd())
         {
-            return Err(StopReason::cannot_reach_etcd());
+            return Err(StopReason::NoTransportForEtcd);
         }
         log_lines::cluster_changes(&self.latest, published);
         self.lease_memory.set(published.leases);

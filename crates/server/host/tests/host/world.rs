@@ -136,7 +136,7 @@ impl World {
         let peers = peers.map(|peer| Peer { id: *peer, urls: urls(*peer) }).collect();
         let mut config = config(id, seat.snapshots());
         (self.adjust)(&mut config);
-        start(parts, config, peers)
+        start(parts, config, peers).map_err(Into::into)
     }
 
     /// The member ends as if its process was killed and its machine lost power: what was not

@@ -179,13 +179,8 @@ fn malformed_blocks_pass_unchanged() {
 
 #[test]
 fn random_bytes_give_the_same_result_regardless_of_how_reads_split_them() {
-    let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut random = move |below: usize| {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        (seed % below as u64) as usize
-    };
+    let mut seeded = fastrand::Rng::with_seed(1);
+    let mut random = move |below: usize| seeded.usize(..below);
     let wrong = headers(1, &[REQUEST, AUTHORITY, &text("not/one")]);
     for _ in 0..20_000 {
         let mut sent = [begun(), wrong.clone()].concat();

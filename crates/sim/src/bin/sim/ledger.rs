@@ -4,7 +4,6 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::soak::{Soak, Total};
 
@@ -36,7 +35,7 @@ pub(crate) fn append(
         file,
         "| {} | {version} | {} | {} | {} | {} | {} | {:.1} | {} | {} | {} | {} | {} \
          | {cpu_minutes:.1} | {} |",
-        day(SystemTime::now()),
+        jiff::Timestamp::now().strftime("%F"),
         soak.options.part.name(),
         soak.first,
         total.seeds,
@@ -75,18 +74,4 @@ pub(crate) fn version() -> Option<String> {
     let changed = git(&["status", "--porcelain", "--", "../../crates"])?;
     let changed = !changed.is_empty();
     Some(if changed { format!("{commit}+") } else { commit })
-}
-
-/// The date of a time (Hinnant's `civil_from_days`).
-fn day(time: SystemTime) -> String {
-    let seconds = time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let shifted = seconds / 86_400 + 719_468;
-    let (era, of_era) = (shifted / 146_097, shifted % 146_097);
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year + era * 400 + u64::from(month <= 2);
-    format!("{year:04}-{month:02}-{day:02}")
 }

@@ -56,10 +56,14 @@ const SEEN_BY_CLIENTS: [PlantedBug; 4] = [
 
 /// Bugs in the consensus part `journal`. All others are looked for with `raft`.
 #[cfg(feature = "planted")]
-const OF_JOURNAL: [PlantedBug; 5] = [
+const OF_JOURNAL: [PlantedBug; 9] = [
+    PlantedBug::CheckpointUnverified,
     PlantedBug::FencedBatchRepeated,
+    PlantedBug::FormerMemberKeepsUrl,
+    PlantedBug::HeardMemberExpires,
     PlantedBug::HistoryUnchecked,
     PlantedBug::ReadUnconfirmed,
+    PlantedBug::TrimPassesReader,
     PlantedBug::UnknownTakenAsDone,
     PlantedBug::VisibleEntryApplied,
 ];

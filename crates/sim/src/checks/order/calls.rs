@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use node::Ticket;
 use proto::etcdserverpb::request_op::Request;
 use proto::spliced::Response;
-use state::{Command, Outcome, Refusal};
+use state::{Command, Refusal, Verdict};
 
 use super::object::{Operation, Seen};
 use crate::workload::{Answer, ClientRequest, Query};
@@ -103,13 +103,13 @@ fn written(command: &Command) -> Option<Operation> {
 
 impl Seen {
     /// The answer to a write.
-    pub(crate) fn of_write(result: &Result<Outcome, Refusal>) -> Self {
+    pub(crate) fn of_write(result: &Result<Verdict, Refusal>) -> Self {
         match result {
-            Ok(Outcome::Put(put)) => Self::Answer(Response::ResponsePut(put.clone())),
-            Ok(Outcome::DeleteRange(delete)) => {
+            Ok(Verdict::Put(put)) => Self::Answer(Response::ResponsePut(put.clone())),
+            Ok(Verdict::DeleteRange(delete)) => {
                 Self::Answer(Response::ResponseDeleteRange(delete.clone()))
             }
-            Ok(Outcome::Txn(txn)) => Self::Answer(Response::ResponseTxn(txn.clone())),
+            Ok(Verdict::Txn(txn)) => Self::Answer(Response::ResponseTxn(txn.clone())),
             Ok(_) => Self::Done,
             Err(refusal) => Self::of_refusal(*refusal),
         }

@@ -130,13 +130,17 @@ fn log_change(id: NodeId, former: Option<PeerProgram>, program: PeerProgram) {
     if is_same_route && (route != Route::Etcd || former == Some(program)) {
         return;
     }
-    if route == Route::Refused {
+    if matches!(program, PeerProgram::Etcdd(standing) if standing.level == 0)
+        && route == Route::Refused
+    {
+        info!("remote-peer-id" = %id, "a founder has not opened the cluster for etcd yet");
+    } else if route == Route::Refused {
         error!(
             "remote-peer-id" = %id,
             "program" = %program,
             "error" = "it cannot be a member of this open cluster, and nothing is exchanged with \
-                       it; remove it, and add it again with an empty data directory and an etcdd \
-                       that can run beside etcd",
+                       it; if the cluster serves without it, remove it, and add it again with an \
+                       empty data directory and an etcdd that can run beside etcd",
             "peer runs another program"
         );
     } else {

@@ -18,7 +18,7 @@ use crate::tests::users::{of, user_add, written};
 use crate::tests::v2::set;
 use crate::tests::world::{CONFIG, World, all, member, op, put, range};
 use crate::{
-    Command, Config, Halt, Level, Member, MemberChange, Outcome, Refusal, TokenChange, Version,
+    Command, Config, Halt, Level, Member, MemberChange, Refusal, TokenChange, Verdict, Version,
     decode, downgrade_to, encode, read, v2,
 };
 
@@ -34,10 +34,10 @@ fn learner(id: u64) -> MemberChange {
 fn marked_commands_are_skipped_at_the_first_level_unless_the_cluster_is_open() {
     let mut closed = World::new();
     assert_eq!(closed.run(user_add("ann")), Err(Refusal::Unsupported));
-    assert_eq!(closed.run_unmarked(user_add("ann")), Ok(Outcome::Done));
+    assert_eq!(closed.run_unmarked(user_add("ann")), Ok(Verdict::Done));
     let mut open = beside(6);
-    assert_eq!(open.run(user_add("ann")), Ok(Outcome::Done));
-    assert_eq!(open.run_unmarked(downgrade_to(Some(Version::etcd(5)))), Ok(Outcome::Done));
+    assert_eq!(open.run(user_add("ann")), Ok(Verdict::Done));
+    assert_eq!(open.run_unmarked(downgrade_to(Some(Version::etcd(5)))), Ok(Verdict::Done));
     assert_eq!(open.published().downgrade, Some(Version::etcd(5)));
     let write = v2::command(&set("/k", "v"));
     assert_eq!(open.run(write.clone()), Err(Refusal::Unsupported));
@@ -62,7 +62,7 @@ fn v2_requests_publish_names_and_versions() {
         world.apply_bytes(v2_request(method, path, "")).unwrap();
     }
     let auth_status = Some(AuthStatusRequest {});
-    assert_eq!(world.run(Command { auth_status, ..Command::default() }), Ok(Outcome::Done));
+    assert_eq!(world.run(Command { auth_status, ..Command::default() }), Ok(Verdict::Done));
     assert_eq!(read::hash_all(world.published()), before);
     assert_eq!(world.published().applied.index, Index(7));
 }
@@ -114,7 +114,7 @@ fn a_password_in_plain_text_gets_the_same_hash_on_each_member() {
     for (command, password, revision) in [(add, "secret", 2), (change, "", 3)] {
         assert!(one.published().admits_proposal(&command.encode_to_vec().into()));
         for world in [&mut one, &mut other] {
-            assert_eq!(world.run_unmarked(command.clone()), Ok(Outcome::Done));
+            assert_eq!(world.run_unmarked(command.clone()), Ok(Verdict::Done));
         }
         assert_eq!(read::hash_all(one.published()), read::hash_all(other.published()));
         assert_eq!(one.published().auth.revision(), revision);
@@ -132,7 +132,7 @@ fn top_level_ranges_decide_a_transaction_from_version_3_7_on() {
         let nested = txn(all([op(put("a", "1")), op(all([future()]))]));
         assert_eq!(world.run(nested), Err(Refusal::Future));
         let result = world.run(txn(all([op(put("a", "1")), future()])));
-        let expected = if minor < 7 { (Ok(Outcome::Done), 2) } else { (Err(Refusal::Future), 1) };
+        let expected = if minor < 7 { (Ok(Verdict::Done), 2) } else { (Err(Refusal::Future), 1) };
         assert_eq!((result, world.revision()), expected);
         let sound = world.txn(all([op(put("b", "1")), op(range("b", ""))])).unwrap();
         assert_eq!(sound.responses.len(), 2);
@@ -142,7 +142,7 @@ fn top_level_ranges_decide_a_transaction_from_version_3_7_on() {
         let mut world = secured_beside(minor);
         let reading = |key| txn(all([op(put(key, "1")), op(range("a", ""))]));
         assert_eq!(world.run(world.by("ann", reading("z"))), Err(denied));
-        let expected = if minor < 7 { Ok(Outcome::Done) } else { Err(denied) };
+        let expected = if minor < 7 { Ok(Verdict::Done) } else { Err(denied) };
         assert_eq!(world.run(world.by("ann", reading("a"))), expected);
         assert_eq!(world.get("a").is_some(), minor < 7);
     }
@@ -174,7 +174,7 @@ fn a_token_has_the_index_before_its_entry_and_both_numbers_are_valid() {
     let granted = |token: &str| TokenChange::Granted { user: "ann".into(), token: token.into() };
     assert_eq!(applied.tokens, [granted("abc.9"), granted("abc.8")]);
     let result = applied.completions.remove(0).result;
-    assert!(matches!(result, Ok(Outcome::Authenticate(response)) if response.token == "abc.8"));
+    assert!(matches!(result, Ok(Verdict::Authenticate(response)) if response.token == "abc.8"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::tests::users::secured;
 use crate::tests::v2::{remove, set};
 use crate::tests::world::{CONFIG, VERSION, World, member};
 use crate::{
-    Config, Halt, Level, Machine, Member, MemberChange, Members, Outcome, Refusal, Version,
+    Config, Halt, Level, Machine, Member, MemberChange, Members, Refusal, Verdict, Version,
     downgrade_to, encode, v2,
 };
 
@@ -58,7 +58,7 @@ fn opening_a_cluster_ends_the_checkpoints_of_inherited_leases() {
     assert_eq!(world.machine.handle_timeout(first).len(), 1);
     let second = world.machine.deadline().unwrap();
     let command = reopen(&world.published().members, Version::etcd(5));
-    assert_eq!(world.run(command), Ok(Outcome::Done));
+    assert_eq!(world.run(command), Ok(Verdict::Done));
     assert!(world.machine.handle_timeout(second).is_empty());
 }
 
@@ -79,7 +79,7 @@ fn opening_a_cluster_removes_all_checkpoints_across_crashes() {
         }
         assert_eq!(given_s(&mut world, 1), 1);
         world.machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
-        assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Outcome::Done));
+        assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
         assert_eq!([1, 2].map(|id| given_s(&mut world, id)), [62, 62]);
         // The second start reads from the engine what the first one has applied.
         let mut world = world.restart(survivors).restart(usize::MAX);
@@ -95,10 +95,10 @@ fn a_checkpoint_from_before_the_opening_has_no_effect_but_one_of_etcd_has() {
     world.machine.promote(world.now);
     let due = world.machine.deadline().unwrap();
     let late = world.machine.handle_timeout(due).remove(0);
-    assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Outcome::Done));
-    assert_eq!(world.run(late), Ok(Outcome::Done));
+    assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
+    assert_eq!(world.run(late), Ok(Verdict::Done));
     assert_eq!(given_s(&mut world, 1), 62);
-    assert_eq!(world.run(checkpoint(1, 30)), Ok(Outcome::Done));
+    assert_eq!(world.run(checkpoint(1, 30)), Ok(Verdict::Done));
     assert_eq!(given_s(&mut world, 1), 30);
 }
 
@@ -108,14 +108,14 @@ fn a_cluster_is_opened_and_closed_across_crashes() {
         let (mut world, version) = (closed(), Version::etcd(5));
         let members = Members::clone(&world.published().members);
         assert_eq!(world.run(finish(&members)), Err(Refusal::Unsupported));
-        assert_eq!(world.run(reopen(&members, version)), Ok(Outcome::Done));
+        assert_eq!(world.run(reopen(&members, version)), Ok(Verdict::Done));
         let mut world = world.restart(survivors);
         let state = world.published();
         assert_eq!((state.level, state.cluster_version), (Level::FIRST, Some(version)));
         assert_eq!((state.open_version(), state.floor()), (Some(version), Some(state.applied)));
 
         assert_eq!(world.run(reopen(&members, VERSION)), Err(Refusal::Unsupported));
-        assert_eq!(world.run(finish(&members)), Ok(Outcome::Done));
+        assert_eq!(world.run(finish(&members)), Ok(Verdict::Done));
         let mut world = world.restart(survivors);
         let state = world.published();
         assert_eq!((state.level, state.cluster_version), (Level::MIGRATION, Some(VERSION)));
@@ -148,7 +148,7 @@ fn a_level_that_was_proposed_before_the_opening_does_not_close_the_cluster() {
     assert_eq!(world.run(late.clone()), Err(Refusal::Unsupported));
     // A member that was loaded from a file of etcd has no floor, and must decide the same.
     assert_eq!(beside(7).run(late.clone()), Err(Refusal::Unsupported));
-    assert_eq!(closed().run(late), Ok(Outcome::Done));
+    assert_eq!(closed().run(late), Ok(Verdict::Done));
     assert_eq!(world.published().open_version(), Some(VERSION));
 }
 
@@ -184,7 +184,7 @@ fn opening_needs_an_empty_v2_store_and_removes_its_history() {
     world.run(v2::command(&set("/k", "v"))).unwrap();
     assert_prevented(&mut world, 7, "v2 API");
     world.run(v2::command(&remove("/k"))).unwrap();
-    assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Outcome::Done));
+    assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
     assert_eq!(world.published().v2_summary(), unused);
     assert_eq!(world.restart(usize::MAX).published().v2_summary(), unused);
 }

@@ -15,7 +15,7 @@ use crate::open::{Forbidden, V2Request, finish, reopen};
 use crate::tests::v2::set;
 use crate::tests::world::{World, bytes, member};
 use crate::v2::{self, Node, Path, Request};
-use crate::{Command, Halt, Level, MemberChange, Outcome, Version, read};
+use crate::{Command, Halt, Level, MemberChange, Verdict, Version, read};
 
 const EXPIRY_NS: i64 = 1_800_000_000_000_000_001;
 
@@ -87,7 +87,7 @@ fn an_expiry_is_proposed_as_a_request_of_etcd_and_counts_each_key_also_in_pieces
     let data = world.published().encode(&sync);
     assert!(!beside(6).published().admits_proposal(&data));
     let done = world.apply_bytes(data.to_vec()).unwrap().completions.remove(0);
-    assert_eq!((done.request, done.result), (7, Ok(Outcome::Done)));
+    assert_eq!((done.request, done.result), (7, Ok(Verdict::Done)));
     assert_eq!(paths(&world), ["/1/4"]);
     assert_eq!(index(&world), 10);
 }
@@ -104,7 +104,7 @@ fn a_member_that_has_loaded_a_snapshot_equals_the_others_also_when_the_cluster_i
     assert_eq!(copy.published().v2_content(), original.published().v2_content());
     for world in [&mut original, &mut copy] {
         assert_eq!(apply(world, &request("POST", "/1/d", "job")), 6);
-        assert_eq!(world.run(finish(&world.published().members)), Ok(Outcome::Done));
+        assert_eq!(world.run(finish(&world.published().members)), Ok(Verdict::Done));
         assert_eq!(paths(world).len(), 7);
         let halt = world.apply_bytes(v2_request("PUT", "/1/k", "v")).unwrap_err();
         assert!(matches!(halt, Halt::Incompatible { .. }), "{halt}");
@@ -130,7 +130,7 @@ fn a_cluster_is_opened_for_etcd_3_5_with_the_keys_that_fit_into_json() {
     world.run(v2::command(&binary)).unwrap();
     assert!(world.published().obstacles_to_reopen(version).unwrap()[0].contains("UTF-8"));
     world.run(v2::command(&set("/k", "v"))).unwrap();
-    assert_eq!(world.run(reopen(&world.published().members, version)), Ok(Outcome::Done));
+    assert_eq!(world.run(reopen(&world.published().members, version)), Ok(Verdict::Done));
     assert_eq!(apply(&mut world, &request("PUT", "/1/other", "v")), 6);
     assert_eq!(paths(&world), ["/1/k", "/1/other"]);
     let copy = streamed(&dumped(&world), &world, 5).unwrap();

@@ -1,0 +1,108 @@
+//! The calls about limits and migrations as actions of `Maintenance.Downgrade`. Released members
+//! know no other form, and proxies of etcd pass on no other.
+
+use proto::MigrationAction;
+use proto::etcdserverpb::DowngradeRequest;
+use proto::limits::{LimitList, UNSUPPORTED};
+use proto::migratepb::{HashResponse, MemberProgram, StatusResponse};
+use serde_json::Value;
+use tonic::Code;
+
+use crate::call::send;
+use crate::client::Client;
+use crate::error::Error;
+
+/// Replaces the server's text, which only says that it does not know the call.
+const NOT_SUPPORTED: &str = "quotas and limits are not supported by this member: it runs etcd or \
+    an older version of etcdd";
+
+/// Whether the server lacks the service, so that the call has had no effect.
+pub(crate) fn is_unknown(error: &Error) -> bool {
+    matches!(error, Error::Refused { code: Code::Unimplemented, .. })
+}
+
+impl Client {
+    /// Examines, closes or opens a cluster that moves between etcd and etcdd. The action describes
+    /// its argument and its answer. The successors are [`migrate_status`](Self::migrate_status) and
+    /// its siblings.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Refused`], or a connection error or timeout, as in every call. etcd refuses all of
+    /// these actions. If the cluster cannot be closed or opened, the code is `FailedPrecondition`,
+    /// and the message has the reasons.
+    pub async fn migrate(&self, action: MigrationAction, argument: &str) -> Result<String, Error> {
+        let request = DowngradeRequest { action: action.number(), version: argument.to_owned() };
+        Ok(self.call(request, send!(maintenance.downgrade)).await?.version)
+    }
+
+    pub(crate) async fn former_migrate_status(&self) -> Result<StatusResponse, Error> {
+        let answer = self.migrate(MigrationAction::Status, "").await?;
+        let member =
+            |one: &Value| Some(MemberProgram::named(one["id"].as_u64()?, one["program"].as_str()?));
+        read(&answer, |json, status: &mut StatusResponse| {
+            status.open_for = json["open"].as_str().map(str::to_owned);
+            status.members =
+                json["members"].as_array()?.iter().map(member).collect::<Option<_>>()?;
+            Some(())
+        })
+    }
+
+    pub(crate) async fn former_migrate_hash(
+        &self,
+        member: u64,
+        revision: i64,
+    ) -> Result<HashResponse, Error> {
+        let answer = self.migrate(MigrationAction::Hash, &format!("{member} {revision}")).await?;
+        read(&answer, |json, hashed: &mut HashResponse| {
+            hashed.hash = json["hash"].as_u64()?.try_into().ok()?;
+            hashed.compacted = json["compacted"].as_i64()?;
+            hashed.newest = json["newest"].as_i64()?;
+            Some(())
+        })
+    }
+
+    pub(crate) async fn former_migrate_reopen(&self, version: &str) -> Result<String, Error> {
+        match self.migrate(MigrationAction::Reopen, version).await {
+            // Release 0.1.2 knows no origin.
+            Err(Error::Refused { code: Code::InvalidArgument, .. }) if version.is_empty() => {
+                self.migrate(MigrationAction::Reopen, "3.7").await
+            }
+            answer => answer,
+        }
+    }
+
+    pub(crate) async fn former_limits(
+        &self,
+        request: DowngradeRequest,
+    ) -> Result<LimitList, Error> {
+        let answer = self.call(request, send!(maintenance.downgrade)).await.map_err(explained)?;
+        LimitList::from_answer(&answer.version).ok_or_else(malformed)
+    }
+}
+
+/// Fills a message from an answer in JSON.
+fn read<M: Default>(
+    text: &str,
+    fill: impl FnOnce(&Value, &mut M) -> Option<()>,
+) -> Result<M, Error> {
+    let mut message = M::default();
+    let filled = serde_json::from_str(text).ok().and_then(|json| fill(&json, &mut message));
+    filled.map(|()| message).ok_or_else(malformed)
+}
+
+fn malformed() -> Error {
+    Error::Transport { message: "the member's answer is malformed".to_owned() }
+}
+
+/// etcd 3.4 lacks the method, and later versions reject the action.
+fn explained(error: Error) -> Error {
+    match error {
+        Error::Refused { code, message, reason }
+            if code == Code::Unimplemented || message == UNSUPPORTED =>
+        {
+            Error::Refused { code: Code::Unimplemented, message: NOT_SUPPORTED.to_owned(), reason }
+        }
+        error => error,
+    }
+}

@@ -1,0 +1,222 @@
+//! The effects and events of a [`Lifecycle`](crate::Lifecycle).
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use journal::Fault;
+use raftlog::Identity;
+use state::{Member, Version};
+use units::{ClusterId, Index, NodeId};
+
+use crate::facts::{Directory, LogSummary, MemberView, Membership, Origin, RepairNote};
+use crate::stop::StopReason;
+use crate::survey::{Others, Surveyed};
+
+/// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
+/// [`Event::Failed`] can follow each of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Look at the data directory without changing it: [`Event::Inspected`].
+    Inspect,
+    /// Wait for this time.
+    Pause(Duration),
+    /// Ask which programs these members run: [`Event::Probed`]. A member of another cluster counts
+    /// as absent. Without an ID, that is a cluster that has none of these members.
+    Probe(Vec<Member>, Option<ClusterId>),
+
+    /// Begin to convert etcd's directory, or complete a conversion. If the result depends on other
+    /// members, [`Event::OthersListed`] follows before anything is changed.
+    BeginConversion,
+    /// Show this to the members that probe this one, until the conversion has ended.
+    Announce(Notice),
+    /// Complete the conversion.
+    Convert(Others),
+
+    /// Replace the engine with a copy that a majority of the voters confirms.
+    Repair,
+    /// Open the engine and the log: [`Event::Opened`].
+    Open,
+    /// Open the engine, which has no log: [`Event::EngineOpened`].
+    OpenEngine,
+
+    /// Check the flags, and find the members that they name: [`Event::Discovered`].
+    Discover,
+    /// Ask those members for their list of members: [`Event::Listed`].
+    AskMembers,
+    /// Compare this list with the flags: [`Event::Matched`].
+    Match(Membership),
+    /// Create the missing folders of the data directory.
+    MakeDirectory,
+    /// Create the engine, unless it is open.
+    CreateEngine,
+    /// Durably mark the empty engine as open for etcd of this version.
+    OpenForEtcd(Version),
+    /// Create an empty log.
+    CreateLog(Identity),
+    /// Durably complete the log's first entries, which add these founders.
+    Found(Vec<Member>),
+    /// Durably note that this member has run before, and has no log.
+    NoteEmptied(NodeId),
+
+    /// Open the engine and the witness of a journal's member: [`Event::CopyOpened`].
+    OpenCopy,
+    /// Read the journal's head: [`Event::JournalAnswered`].
+    ReadHead,
+    /// Create the cluster, unless another member was faster: [`Event::JournalAnswered`].
+    CreateCluster,
+    /// Draw a member ID, and begin a log in memory after the engine's state.
+    BeginCopy(ClusterId),
+
+    /// Start the member's threads and its transport: [`Event::Running`].
+    Run {
+        /// The other members, if the member's own state does not know them yet.
+        peers: Vec<Member>,
+        /// Whether it was a member before.
+        is_restarted: bool,
+        /// Whether it must ignore its peers until its [oversight](crate::oversight) trusts them.
+        distrusts: bool,
+    },
+    /// Write the file that keeps etcd from starting on the directory.
+    KeepEtcdOut,
+    /// Compare the keyspace with those of the other members.
+    CheckData,
+    /// Answer peers, and serve the metrics URLs.
+    ServePeers,
+    /// Wait until the member has joined, but only for a moment: [`Event::Observed`].
+    AwaitJoining,
+    /// Wait until upkeep has compared the data with that of the members that run etcd.
+    CompareBesideEtcd,
+    /// Serve clients. Only [`Event::Failed`] follows, when the member ends by itself.
+    Serve,
+
+    /// Write this note, with the text of the failure.
+    Note(RepairNote),
+    /// End the member. No event follows.
+    End {
+        /// Why it does not start; `None` after [`Event::Failed`].
+        refusal: Option<StartRefusal>,
+        /// What its process does afterwards.
+        next: Next,
+    },
+}
+
+/// The result of an [`Effect`].
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// The effect has no other result.
+    Done,
+    /// The effect has failed, or the running member has ended.
+    Failed(Cause),
+    /// What the data directory contains.
+    Inspected(Directory),
+    /// What the members have answered.
+    Probed(Vec<Surveyed>),
+    /// The other members in etcd's directory.
+    OthersListed(Vec<Member>),
+    /// What the log contains.
+    Opened(LogSummary),
+    /// The last index that the engine has applied.
+    EngineOpened(Index),
+    /// The cluster that the flags would found.
+    Discovered(Origin),
+    /// The answer of a member; `None` if no member has a list.
+    Listed(Option<Membership>),
+    /// How the flags fit the list.
+    Matched {
+        /// The list.
+        known: Membership,
+        /// The member that has this member's peer URLs.
+        own: Option<NodeId>,
+        /// How the flags differ from the list, in etcd's words. It is set if `own` is not.
+        mismatch: Option<String>,
+    },
+    /// What a journal's member has stored.
+    CopyOpened {
+        /// The cluster from which it has data.
+        cluster: Option<ClusterId>,
+        /// Whether its engine has applied entries.
+        has_state: bool,
+        /// Whether a damaged engine was just set aside.
+        is_replaced: bool,
+    },
+    /// The cluster that the journal has under the member's name.
+    JournalAnswered(Result<Option<ClusterId>, Fault>),
+    /// The member runs.
+    Running(Box<MemberView>),
+    /// What the member knows.
+    Observed(Box<MemberView>),
+}
+
+/// What a failure means for the member's data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The running member has stopped.
+    Stopped(StopReason),
+    /// The engine is damaged, or differs from those of the other members.
+    Damage,
+    /// Nothing.
+    Other,
+}
+
+/// What a member on etcd's directory shows to the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The others must not count it.
+    Starting,
+    /// It has left etcd, and waits for a majority.
+    Waiting,
+    /// It converts for a closed cluster.
+    Closing,
+    /// It converts for an open cluster.
+    Opening,
+}
+
+/// What the process of a member that has ended does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Next {
+    /// It reports a failure.
+    #[default]
+    Fail,
+    /// It first syncs the engine, which may have the only copy of acknowledged writes.
+    SyncAndFail,
+    /// It reports success, because an operator has removed the member.
+    Retire,
+    /// It starts again, and that start repairs the member.
+    Repair,
+    /// It starts again, as a member with a new ID.
+    Rejoin,
+}
+
+/// Why a member does not start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StartRefusal {
+    /// An earlier start has noted that the log is outdated, with this text.
+    Outdated(String),
+    /// There is a log, but no engine.
+    EngineMissing,
+    /// There is no log, but the engine has applied this index.
+    LogMissing(Index),
+    /// The log of an interrupted start belongs to another member or cluster than the flags.
+    OtherIdentity,
+    /// The member would found a cluster in which it has run.
+    AlreadyBootstrapped(NodeId),
+    /// The member has no log, but has run in its cluster.
+    Emptied(NodeId),
+    /// No member of the cluster answers.
+    ClusterUnknown,
+    /// The flags list other members than the cluster has. The text is etcd's.
+    OtherMembers(String),
+    /// The cluster has more learners than `--max-learners` allows.
+    TooManyLearners,
+    /// The member cannot run beside the programs of its peers. The text says why.
+    Programs(String),
+    /// The journal refuses the member, or is damaged.
+    Journal(Fault),
+    /// The journal lacks the cluster, and the member must not create it.
+    NotInJournal {
+        /// The cluster from which the member has data.
+        known: Option<ClusterId>,
+    },
+}

@@ -1,0 +1,65 @@
+//! What a member does from its start to its end.
+//!
+//! ```text
+//!   flags, the data directory ──►┌───────────┐──► wait, convert, repair, found, join
+//!   answers of peers ───────────►│ Lifecycle │──► serve
+//!   the journal's head ─────────►└───────────┘──► end, with a reason
+//! ```
+//!
+//! | module | decides | owner |
+//! |---|---|---|
+//! | [`start`] | how a member starts, and what it notes when it ends | `member` |
+//! | [`oversight`] | whether its peers show that it has started in a wrong way | `member` |
+//! | [`registration`] | with a journal: which members are listed | `host` |
+//! | [`checkpoints`] | with a journal: when checkpoints are stored, and entries trimmed | `host` |
+//! | [`changes`] | whether a change of members is safe | `host` |
+//! | [`Stalls`] | whether a leader must ask a quorum before it renews a lease | `host` |
+//! | [`Condition`] | whether the member can serve a call, a stream or a health page | `api` |
+//!
+//! The first four are machines of one shape: `next` takes an event, and returns one effect. The
+//! owner carries out that effect, and passes its result to `next`. The first event is `Done`.
+//! `sim` owns the same machines.
+//!
+//! # Invariants
+//!
+//! - A new member writes nothing before it has checked its flags and its cluster.
+//! - A crash after any effect leaves a directory from which the next start continues.
+//! - A member that may have forgotten votes or entries takes part in no election.
+//! - A member that does not serve yet has a [`Wait`] that says why.
+//!
+//! # What it does not know
+//!
+//! Threads, clocks, sockets and files. It writes log lines, on which nothing depends.
+//!
+//! # Where to start
+//!
+//! The table in [`start`].
+
+#![no_std]
+
+extern crate alloc;
+
+pub mod changes;
+pub mod checkpoints;
+mod compat;
+mod condition;
+mod effect;
+mod facts;
+pub mod oversight;
+pub mod registration;
+mod stalls;
+pub mod start;
+mod stop;
+pub mod survey;
+mod wait;
+
+pub use compat::Ending;
+pub use condition::{Condition, Need, Obstacle};
+pub use effect::{Cause, Effect, Event, Next, Notice, StartRefusal};
+pub use facts::{
+    Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
+};
+pub use stalls::Stalls;
+pub use start::Lifecycle;
+pub use stop::StopReason;
+pub use wait::Wait;

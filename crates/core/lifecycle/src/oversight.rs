@@ -1,0 +1,176 @@
+//! Notices that a running member has started in a wrong way.
+//!
+//! A start decides with the answers that it has. Members that were down then can show more:
+//!
+//! - A member has only the entries of a founder, and a peer knows that it has run before. Its
+//!   directory was emptied, so it stops.
+//! - A new cluster has no version yet, and a founder runs etcd. The member opens the cluster.
+//! - An open cluster has no leader, and a majority has left etcd for a closed cluster. The member
+//!   stops, and is repaired.
+//!
+//! An emptied member looks like a founder that is late. Its vote could elect a member that lacks
+//! acknowledged writes. So a founder ignores each peer that has had a leader, until it has read
+//! that peer's list of members.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use state::{Member, Version};
+use tracing::{info, warn};
+use units::NodeId;
+
+use crate::facts::{Flags, MemberView, Membership};
+use crate::stop::StopReason;
+use crate::survey::{self, Surveyed};
+
+/// The pause between two rounds of a founder that ignores peers. It is a heartbeat's interval, so
+/// a new cluster is hardly delayed.
+const FOUNDER_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause between all other rounds. It is as long as an election.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The first etcd that applies the entries with which a closed cluster begins.
+const FIRST_LATE_ETCD: Version = Version { major: 3, minor: 5, patch: 0 };
+
+/// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Report what the member knows: [`Event::Observed`].
+    Observe,
+    /// Wait for this time.
+    Pause(Duration),
+    /// Wait until the member knows no leader.
+    AwaitLeaderLoss,
+    /// Ask these members for their lists of members: [`Event::Listed`].
+    AskMembers(Vec<Member>),
+    /// Let the node accept the messages of this peer, or of all peers.
+    Trust(Option<NodeId>),
+    /// Ask which programs these members run: [`Event::Probed`].
+    Probe(Vec<Member>),
+    /// Open the cluster for etcd of this version, if it [is still undecided](MemberView).
+    OpenForEtcd(Version),
+    /// Stop the member. No event follows.
+    Stop(StopReason),
+}
+
+/// The result of an [`Effect`].
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// The effect has no other result.
+    Done,
+    /// What the member knows.
+    Observed(Box<MemberView>),
+    /// The answers by their senders, and what the member knew after the last one.
+    Listed(Vec<(NodeId, Membership)>, Box<MemberView>),
+    /// What the members have answered.
+    Probed(Vec<Surveyed>),
+}
+
+/// Looks at the peers of a running member.
+#[derive(Debug)]
+pub struct Oversight {
+    flags: Flags,
+    /// While the node ignores peers: the members that the answers have named.
+    named: Option<BTreeMap<u64, Member>>,
+    /// What the member knew at the beginning of this round.
+    view: Option<Box<MemberView>>,
+    has_warned: bool,
+    steps: VecDeque<Effect>,
+}
+
+impl Oversight {
+    /// The machine of a member that was started by [`Run`](crate::Effect::Run); `None` if it has a
+    /// journal, because it then keeps no promises on its disk.
+    #[must_use]
+    pub fn new(flags: Flags, distrusts: bool) -> Option<Self> {
+        let (named, steps) = (distrusts.then(BTreeMap::new), VecDeque::new());
+        (!flags.has_journal).then_some(Self { flags, named, view: None, has_warned: false, steps })
+    }
+
+    /// Takes the result of the last effect, and returns the next effect.
+    pub fn next(&mut self, event: Event) -> Effect {
+        let steps = match event {
+            Event::Done => Vec::new(),
+            Event::Observed(view) => self.begin_round(view),
+            Event::Listed(answers, view) => self.listed(answers, &view),
+            Event::Probed(others) => self.probed(&others).into_iter().collect(),
+        };
+        steps.into_iter().rev().for_each(|step| self.steps.push_front(step));
+        self.steps.pop_front().unwrap_or(Effect::Observe)
+    }
+
+    fn begin_round(&mut self, view: Box<MemberView>) -> Vec<Effect> {
+        let (mut steps, others) = (Vec::new(), view.others());
+        let own = view.members.current.get(&view.identity.node);
+        let has_run = view.was_led() || own.is_some_and(|own| !own.client_urls.is_empty());
+        if self.named.take_if(|_| has_run).is_some() {
+            steps.push(Effect::Trust(None));
+        }
+        if let Some(named) = &mut self.named {
+            named.extend(others.iter().map(|member| (member.id, member.clone())));
+            steps.push(Effect::AskMembers(named.values().cloned().collect()));
+        }
+        let is_doubtful = if view.is_open { !view.has_leader } else { view.is_undecided };
+        let is_doubtful = is_doubtful && self.flags.speaks_etcd && !others.is_empty();
+        if is_doubtful {
+            steps.push(Effect::Probe(others));
+        }
+        if self.named.is_none() && !is_doubtful {
+            steps.push(Effect::AwaitLeaderLoss);
+        }
+        steps.push(Effect::Pause(if self.named.is_some() { FOUNDER_PAUSE } else { PAUSE }));
+        self.view = Some(view);
+        steps
+    }
+
+    fn listed(&mut self, answers: Vec<(NodeId, Membership)>, view: &MemberView) -> Vec<Effect> {
+        let (own, mut steps) = (view.identity.node, Vec::new());
+        for (witness, known) in answers {
+            if known.cluster != view.identity.cluster {
+                continue;
+            }
+            if !known.has_run(own) {
+                steps.push(Effect::Trust(Some(witness)));
+            } else if !view.was_led() && !view.has_leader {
+                // With a leader, the member may have published its URLs during the question.
+                return alloc::vec![Effect::Stop(StopReason::Emptied { own, witness })];
+            }
+            // The leader may be a member that was added later.
+            let others = known.members.into_iter().filter(|member| member.id != own.0);
+            self.named.get_or_insert_default().extend(others.map(|member| (member.id, member)));
+        }
+        steps
+    }
+
+    fn probed(&mut self, others: &[Surveyed]) -> Option<Effect> {
+        let view = self.view.as_ref()?;
+        if view.is_open {
+            let is_closed = |id: NodeId| {
+                others.iter().any(|other| other.member.id == id.0 && other.has_closed())
+            };
+            return view
+                .members
+                .is_majority(is_closed)
+                .then_some(Effect::Stop(StopReason::LeftOpen));
+        }
+        let why = match survey::founding(others).transpose()? {
+            Ok(version) if version >= FIRST_LATE_ETCD || !view.was_led() => {
+                info!("version" = %version, "a founder runs etcd; opening the cluster for it");
+                return Some(Effect::OpenForEtcd(version));
+            }
+            Ok(_) => {
+                "etcd 3.4 must start before a majority of the founders runs etcdd; remove that \
+                      member, or start it with etcdd and an empty data directory"
+                    .into()
+            }
+            Err(why) => why,
+        };
+        if !core::mem::replace(&mut self.has_warned, true) {
+            warn!("error" = why, "a founder cannot join this cluster");
+        }
+        None
+    }
+}

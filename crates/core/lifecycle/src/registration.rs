@@ -1,0 +1,281 @@
+//! The list of members of a cluster with a journal. A member adds itself after its start, and the
+//! leader removes members that are gone.
+//!
+//! The list decides nothing about entries. It tells members and clients where the members are.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem;
+use core::time::Duration;
+
+use journal::Head;
+use state::{Member, MemberChange, Members};
+use tracing::{info, warn};
+use units::{Index, NodeId, Term, Time, planted};
+
+use crate::stop::StopReason;
+
+/// The leader removes a member that it has not heard for this many election timeouts. A short pause
+/// of a process does not cost it its ID, and a gone one does not delay an upgrade for long.
+pub const EXPIRY_ROUNDS: u32 = 10;
+
+/// A leader that has heard no member for this many election timeouts suspects its own peer URL.
+const DEAF_ROUNDS: u32 = 2;
+
+/// A member with this member's peer URL is running if another leader has kept it for this many
+/// election timeouts. That is well after its expiry.
+const TWIN_TIMEOUTS: u32 = 2 * EXPIRY_ROUNDS;
+
+/// The settings of a [`Registration`].
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// This member, as the list must show it.
+    pub own: Member,
+    /// The pause after a change that has failed.
+    pub heartbeat: Duration,
+    /// The length of a round. No effect may take longer.
+    pub election_timeout: Duration,
+    /// See [`EXPIRY_ROUNDS`].
+    pub expiry_rounds: u32,
+}
+
+/// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Report what the member knows: [`Event::Observed`].
+    Observe,
+    /// Wait for this time.
+    Pause(Duration),
+    /// Wait until the member knows a leader.
+    AwaitLeader,
+    /// Send any question to this member: [`Event::Answered`] if it answers.
+    Ask(NodeId),
+    /// Propose this change: [`Event::Changed`] if it is applied.
+    Propose(MemberChange),
+    /// Transfer the leadership to this member.
+    Transfer(NodeId),
+    /// Stop the member. No event follows.
+    Stop(StopReason),
+}
+
+/// The result of an [`Effect`].
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// The effect has no other result.
+    Done,
+    /// What the member knows.
+    Observed(Observation),
+    /// This member has answered.
+    Answered(NodeId),
+    /// This change was applied.
+    Changed(MemberChange),
+}
+
+/// What a member with a journal knows.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// The time of its clock.
+    pub now: Time,
+    /// The members in its applied state.
+    pub members: Arc<Members>,
+    /// The index of that state.
+    pub applied: Index,
+    /// Whether it knows a leader.
+    pub has_leader: bool,
+    /// If it leads and has applied all earlier entries: its term, and the peers that it hears.
+    pub leading: Option<(Term, Vec<NodeId>)>,
+    /// The head that its last call to the journal has returned.
+    pub head: Option<Head>,
+}
+
+impl Observation {
+    /// The value of the field `leading` for this status.
+    #[must_use]
+    pub fn leading(status: &consensus::Status) -> Option<(Term, Vec<NodeId>)> {
+        let heard = status.peers.iter().filter(|peer| peer.active).map(|peer| peer.id);
+        (status.leader == Some(status.id)).then(|| (status.term, heard.collect()))
+    }
+}
+
+/// Registers a member, and then expires others whenever it leads.
+#[derive(Debug)]
+pub struct Registration {
+    config: Config,
+    steps: VecDeque<Effect>,
+    is_registered: bool,
+    /// The member that had one of this member's peer URLs at the last observation.
+    twin: Option<Member>,
+    /// The time and the head at that observation.
+    former: Option<(Time, Head)>,
+    /// For how long a leader that this member does not hear has kept that member.
+    twin_kept: Duration,
+    /// The former members whose peer URLs this one has taken.
+    replaced: Vec<NodeId>,
+    /// The term that this member led in the last round.
+    term: Option<Term>,
+    /// For how many rounds it has not heard each member. Rounds are counted instead of time, so a
+    /// pause of the leader's own process expires no member.
+    silences: BTreeMap<NodeId, u32>,
+    /// The members that this round has yet to remove.
+    expired: Vec<NodeId>,
+}
+
+impl Registration {
+    /// The machine of a member that has just started.
+    #[must_use]
+    pub fn new(config: Config) -> Self {
+        Self {
+            config,
+            steps: VecDeque::new(),
+            is_registered: false,
+            twin: None,
+            former: None,
+            twin_kept: Duration::ZERO,
+            replaced: Vec::new(),
+            term: None,
+            silences: BTreeMap::new(),
+            expired: Vec::new(),
+        }
+    }
+
+    /// Takes the result of the last effect, and returns the next effect.
+    pub fn next(&mut self, event: Event) -> Effect {
+        match event {
+            Event::Done => {}
+            Event::Observed(seen) if self.is_registered => self.steps = self.expire(&seen).into(),
+            Event::Observed(seen) => self.steps = self.register(&seen).into(),
+            Event::Answered(id) if self.is_registered => {
+                // The answer takes this member's own connection, so it arrives although this
+                // member's peer URL does not work.
+                let urls = &self.config.own.peer_urls;
+                warn!("peer-urls" = ?urls, "no member reaches this leader's peer URL");
+                self.steps.retain(|step| !matches!(step, Effect::Ask(_)));
+                return Effect::Transfer(id);
+            }
+            Event::Answered(_) => return self.url_taken(),
+            Event::Changed(MemberChange::Remove { id }) => {
+                let reason = if self.replaced.contains(&id) {
+                    "this member has its peer URL"
+                } else {
+                    "it has not answered the leader"
+                };
+                info!("removed-remote-peer-id" = %id, "reason" = reason, "expired a member");
+            }
+            // The pause is only for a change that has failed.
+            Event::Changed(_) => self.steps.clear(),
+        }
+        self.steps.pop_front().unwrap_or(Effect::Observe)
+    }
+
+    fn node(&self) -> NodeId {
+        NodeId(self.config.own.id)
+    }
+
+    fn register(&mut self, seen: &Observation) -> Vec<Effect> {
+        let (node, own) = (self.node(), &self.config.own);
+        if seen.members.current.contains_key(&node) || seen.members.removed.contains(&node) {
+            let urls = &own.peer_urls;
+            info!("local-member-id" = %node, "peer-urls" = ?urls, "registered local member");
+            self.is_registered = true;
+            return self.replaced.iter().map(|id| removal(*id)).collect();
+        }
+        let is_twin =
+            |other: &&Member| other.peer_urls.iter().any(|url| own.peer_urls.contains(url));
+        self.twin = seen.members.current.values().find(is_twin).cloned();
+        if self.is_twin_kept(seen) {
+            return vec![self.url_taken()];
+        }
+        let twin = self.twin.as_ref().map(|twin| NodeId(twin.id));
+        let mut steps: Vec<Effect> = twin.map(Effect::Ask).into_iter().collect();
+        if !seen.has_leader {
+            steps.push(Effect::AwaitLeader);
+            return steps;
+        }
+        // The last member cannot be removed, so a former one first loses only its URLs.
+        let change = match twin.filter(|_| !planted!(FormerMemberKeepsUrl)) {
+            Some(id) => {
+                if !self.replaced.contains(&id) {
+                    self.replaced.push(id);
+                }
+                MemberChange::Update { id, peer_urls: Vec::new() }
+            }
+            None => MemberChange::Add(self.config.own.clone()),
+        };
+        steps.extend([Effect::Propose(change), Effect::Pause(self.config.heartbeat)]);
+        steps
+    }
+
+    /// Whether the member with this member's peer URL has outlasted its expiry, while only the
+    /// journal shows a leader. Such a URL leads to different processes on different machines, like
+    /// one with `localhost`, so this member can ask neither that one nor the leader.
+    fn is_twin_kept(&mut self, seen: &Observation) -> bool {
+        let former = mem::replace(&mut self.former, seen.head.map(|head| (seen.now, head)));
+        let timeout = self.config.election_timeout;
+        match (former, seen.head) {
+            (Some((then, former)), Some(head))
+                if self.twin.is_some() && former.term == head.term && !seen.has_leader =>
+            {
+                if head.beat > former.beat && seen.applied >= former.commit {
+                    // A pause of this process does not count.
+                    self.twin_kept += seen.now.since(then).min(2 * timeout);
+                }
+            }
+            _ => self.twin_kept = Duration::ZERO,
+        }
+        self.twin_kept >= timeout * TWIN_TIMEOUTS
+    }
+
+    fn url_taken(&self) -> Effect {
+        let twin = self.twin.as_ref().expect("only a member with the same URL is asked");
+        let (holder, urls) = (NodeId(twin.id), twin.peer_urls.join(","));
+        Effect::Stop(StopReason::PeerUrlTaken { holder, urls })
+    }
+
+    fn expire(&mut self, seen: &Observation) -> Vec<Effect> {
+        let (node, pause) = (self.node(), Effect::Pause(self.config.election_timeout));
+        // An installed checkpoint can show the removal of this member without its entry.
+        if seen.members.removed.contains(&node) {
+            return vec![Effect::Stop(StopReason::Removed)];
+        }
+        let former = mem::replace(&mut self.term, seen.leading.as_ref().map(|(term, _)| *term));
+        let Some((_, heard)) = seen.leading.as_ref().filter(|_| self.term == former) else {
+            (self.silences, self.expired) = Default::default();
+            return vec![pause];
+        };
+        let mut steps = Vec::new();
+        if self.expired.is_empty() {
+            let is_silent = |id: &&NodeId| {
+                **id != node && (!heard.contains(id) || planted!(HeardMemberExpires))
+            };
+            let rounds = |id: &NodeId| (*id, self.silences.get(id).unwrap_or(&0) + 1);
+            self.silences = seen.members.current.keys().filter(is_silent).map(rounds).collect();
+            if self.silent_for(DEAF_ROUNDS).len() + 1 == seen.members.current.len() {
+                steps.extend(self.silences.keys().copied().map(Effect::Ask));
+            }
+            self.expired = self.silent_for(self.config.expiry_rounds);
+            if !self.expired.is_empty() {
+                // A removal follows only an observation that shows this member as the leader.
+                return steps;
+            }
+        }
+        steps.extend(
+            self.expired
+                .pop()
+                .filter(|id| !heard.contains(id) || planted!(HeardMemberExpires))
+                .map(removal),
+        );
+        steps.extend(self.expired.is_empty().then_some(pause));
+        steps
+    }
+
+    fn silent_for(&self, rounds_min: u32) -> Vec<NodeId> {
+        let silent = self.silences.iter().filter(|(_, rounds)| **rounds >= rounds_min);
+        silent.map(|(id, _)| *id).collect()
+    }
+}
+
+fn removal(id: NodeId) -> Effect {
+    Effect::Propose(MemberChange::Remove { id })
+}

@@ -1,0 +1,125 @@
+//! Why a running member has stopped.
+
+use alloc::string::{String, ToString};
+
+use consensus::Loss;
+use units::{Index, NodeId, Position};
+
+/// The end of the text of a member whose log is outdated.
+pub(crate) const OUTDATED: &str = "its data directory is an old copy or was emptied";
+
+/// The beginning of the text of a member whose journal has lost entries.
+pub(crate) const LOST: &str = "the journal's database has lost acknowledged entries";
+
+/// Why a member has stopped.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StopReason {
+    /// An invariant is broken. The text is the message of the panic.
+    #[error("a bug: {0}")]
+    Bug(String),
+    /// The member has the log of a new founder, but a peer knows that it has run before.
+    #[error("member {own} has already been bootstrapped, as member {witness} knows: {OUTDATED}")]
+    Emptied {
+        /// This member.
+        own: NodeId,
+        /// The peer.
+        witness: NodeId,
+    },
+    /// The engine failed, or its data cannot be trusted.
+    #[error("the engine failed: {0}")]
+    Engine(backend::Fault),
+    /// The leader's log contradicts entries that this member has committed.
+    #[error(
+        "this member has committed index {} of term {}, but the leader {leader} has index {} of \
+         term {}: the other members have lost acknowledged writes, or were restored from a \
+         snapshot; this member's data is unchanged, and etcdutl snapshot save --data-dir saves \
+         it; to keep the cluster's data instead, remove this member, and add it again with an \
+         empty data directory",
+        .committed.index, .committed.term, .seen.index, .seen.term
+    )]
+    ForeignHistory {
+        /// The leader.
+        leader: NodeId,
+        /// The position that this member has committed.
+        committed: Position,
+        /// A position in the leader's log.
+        seen: Position,
+    },
+    /// The journal lacks entries that it has acknowledged.
+    #[error("{LOST}: {0}")]
+    JournalLoss(Loss),
+    /// The member has left etcd for an open cluster, but a majority has left it for a closed one.
+    #[error(
+        "a majority of the voters has left etcd for a closed cluster, so this member needs a copy \
+         of their data"
+    )]
+    LeftOpen,
+    /// The log failed, or its data cannot be trusted.
+    #[error("the raft log failed: {0}")]
+    Log(raftlog::Fault),
+    /// The log and the engine are intact, but do not fit together. The text says why.
+    #[error("the raft log does not fit the engine: {0}")]
+    LogAndEngineMismatch(String),
+    /// The log lacks entries that the member has acknowledged to a leader, and perhaps votes.
+    #[error(
+        "this member has acknowledged index {index} to the leader {leader}, but its raft log does \
+         not show that: {OUTDATED}"
+    )]
+    LostAcknowledgedEntries {
+        /// The leader.
+        leader: NodeId,
+        /// The index.
+        index: Index,
+    },
+    /// The cluster is open, and the transport cannot connect to etcd.
+    #[error(
+        "the cluster is open for etcd, but this member's transport does not speak etcd's peer \
+         protocol; use --peer-transport grpc in a build with the feature transport-etcd, until \
+         `etcdctl migrate finish` has closed the cluster"
+    )]
+    NoTransportForEtcd,
+    /// A running member with the same journal has one of this member's peer URLs.
+    #[error(
+        "the running member {holder} already advertises the peer URL {urls}; give each member its \
+         own --initial-advertise-peer-urls"
+    )]
+    PeerUrlTaken {
+        /// That member.
+        holder: NodeId,
+        /// Its peer URLs.
+        urls: String,
+    },
+    /// The member was removed from the cluster. A member with a journal may have expired.
+    #[error("the member was removed from the cluster")]
+    Removed,
+    /// The member was asked to stop.
+    #[error("the member was asked to stop")]
+    Requested,
+    /// This program, a part that it uses, or its data cannot serve the cluster. The text says why.
+    #[error("{0}")]
+    Unfit(String),
+}
+
+impl From<backend::Fault> for StopReason {
+    fn from(fault: backend::Fault) -> Self {
+        Self::Engine(fault)
+    }
+}
+
+impl From<raftlog::Fault> for StopReason {
+    fn from(fault: raftlog::Fault) -> Self {
+        Self::Log(fault)
+    }
+}
+
+impl From<state::Halt> for StopReason {
+    fn from(halt: state::Halt) -> Self {
+        match halt {
+            state::Halt::Fault(fault) => Self::Engine(fault),
+            unfit @ (state::Halt::Incompatible { .. } | state::Halt::TooOld { .. }) => {
+                Self::Unfit(unfit.to_string())
+            }
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Which programs the other members run, and what follows for a member that is about to start.
+
+use alloc::borrow::ToOwned;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+
+use proto::ApplyRule;
+use state::{Member, Version};
+use tracing::warn;
+use transport::PeerProgram;
+use units::NodeId;
+
+use crate::facts::Flags;
+
+/// The version of a cluster whose leader does not know the versions of all members yet.
+const UNDECIDED: [u16; 3] = [3, 0, 0];
+
+/// The oldest and the newest minor version of etcd that etcdd can run beside.
+const OLDEST: [u16; 2] = [3, 4];
+const NEWEST: [u16; 2] = [3, 7];
+
+/// What a member needs to run beside etcd.
+const NEEDS_TRANSPORT: &str = "running beside etcd needs a build with the feature transport-etcd, \
+                               the transport grpc, and peer URLs without quic://";
+
+/// What the other members do while a directory of etcd is converted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Others {
+    /// They are stopped, or were converted while all were stopped. The cluster becomes closed.
+    Stopped,
+    /// They run etcd, or etcdd in an open cluster. The member continues in that cluster.
+    Running {
+        /// Names an etcd that does not check all permissions in transactions. The conversion then
+        /// fails if authentication is enabled.
+        outdated: Option<String>,
+    },
+}
+
+/// Another member, and what it has answered.
+#[derive(Clone, Debug)]
+pub struct Surveyed {
+    /// The member.
+    pub member: Member,
+    /// Its answer.
+    pub finding: Finding,
+}
+
+/// The result of probing a member.
+#[derive(Clone, Debug)]
+pub enum Finding {
+    /// It runs this program, and reports this version of its cluster.
+    Runs(PeerProgram, Option<[u16; 3]>),
+    /// It runs etcdd on etcd's directory, and waits for other members before the conversion.
+    Waiting,
+    /// It runs etcdd, and converts etcd's directory for a closed cluster.
+    Closing,
+    /// It runs etcdd, and has begun to convert etcd's directory for an open cluster.
+    Opening,
+    /// It accepts no connection in time, has not started yet, or another cluster has its address.
+    Absent(String),
+    /// It accepts connections, but TLS or HTTP fails, or no answer comes in time.
+    Failed(String),
+    /// It reports this version and serves etcd's protocol, which this member's transport lacks.
+    OutOfReach(String),
+    /// This member's transport lacks etcd's protocol, and nothing shows that it is needed.
+    NotProbed,
+}
+
+impl Surveyed {
+    fn program(&self) -> Option<PeerProgram> {
+        match self.finding {
+            Finding::Runs(program, _) => Some(program),
+            _ => None,
+        }
+    }
+
+    /// Whether the member runs etcd, or etcdd in an open cluster.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        match self.finding {
+            Finding::Runs(PeerProgram::Etcd(_), _) | Finding::OutOfReach(_) => true,
+            Finding::Runs(PeerProgram::Etcdd(standing), _) => standing.open_at.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Whether the member has begun to convert for an open cluster, and does not run yet.
+    pub(crate) fn is_opening(&self) -> bool {
+        matches!(self.finding, Finding::Opening)
+    }
+
+    /// The member's release, if it runs an etcd that does not check all permissions.
+    pub(crate) fn outdated_release(&self) -> Option<[u16; 3]> {
+        let PeerProgram::Etcd(release) = self.program()? else { return None };
+        (!ApplyRule::PermissionsInTransactions.is_in(release)).then_some(release)
+    }
+
+    /// Whether the member runs an etcdd that applies the entries of etcd by other rules.
+    pub(crate) fn has_closed(&self) -> bool {
+        match self.program() {
+            None | Some(PeerProgram::Etcd(_)) => false,
+            Some(PeerProgram::Etcdd(standing)) => !standing.suits_open_cluster(),
+            Some(_) => true,
+        }
+    }
+
+    /// The version of the cluster, if the member reports it and the cluster is open.
+    fn open_version(&self) -> Option<[u16; 3]> {
+        match self.finding {
+            Finding::Runs(PeerProgram::Etcd(_), version) => version.filter(|it| *it > UNDECIDED),
+            Finding::Runs(PeerProgram::Etcdd(standing), _) => standing.open_at,
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Surveyed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { member, finding } = self;
+        write!(f, "member {} at {} {finding}", NodeId(member.id), member.peer_urls.join(","))
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Runs(program, _) => write!(f, "runs {program}"),
+            Self::Waiting => f.write_str("runs etcdd, and waits before its conversion"),
+            Self::Closing => f.write_str("runs etcdd, and converts for a closed cluster"),
+            Self::Opening => f.write_str("has begun its conversion for an open cluster"),
+            Self::Absent(why) => write!(f, "does not answer ({why})"),
+            Self::Failed(why) => write!(f, "cannot be probed ({why})"),
+            Self::OutOfReach(version) => write!(f, "runs etcd {version}, or etcdd beside it"),
+            Self::NotProbed => f.write_str("was not probed"),
+        }
+    }
+}
+
+/// Decides how a member founds a cluster with these members. Returns the version for which the
+/// cluster is open, or `None` if no founder is known to run etcd.
+pub(crate) fn founding(others: &[Surveyed]) -> Result<Option<Version>, String> {
+    if !others.iter().any(Surveyed::is_open) {
+        return Ok(None);
+    }
+    check_supported(others)?;
+    // The cluster will get the lowest version of its members.
+    let version = |other: &Surveyed| match other.program()? {
+        PeerProgram::Etcd(release) => other.open_version().or(Some(release)),
+        _ => other.open_version(),
+    };
+    let lowest = others.iter().filter_map(version).min();
+    Ok(lowest.map(|[major, minor, _]| Version { major, minor, patch: 0 }))
+}
+
+/// Decides how a member with an empty directory joins these members. Returns the version for which
+/// their cluster is open, or `None` if it is closed.
+pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
+    let is_silent = |other: &Surveyed| {
+        matches!(
+            other.finding,
+            Finding::Waiting
+                | Finding::Closing
+                | Finding::Opening
+                | Finding::Absent(_)
+                | Finding::Failed(_)
+        )
+    };
+    if !others.is_empty() && others.iter().all(is_silent) {
+        return Err(format!("cannot find out which program the cluster runs: {}", list(others)));
+    }
+    let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(None) };
+    check_supported(others)?;
+    match others.iter().filter_map(Surveyed::open_version).max() {
+        Some([major, minor, _]) => Ok(Some(Version { major, minor, patch: 0 })),
+        None => Err(format!(
+            "{open}, but its cluster has no version yet; start this member again when all other \
+             members have run"
+        )),
+    }
+}
+
+/// Decides how the directory of etcd is converted while these are the other members. `None` means
+/// that the member must ask again: silence does not prove that etcd has stopped.
+pub(crate) fn converting(others: &[Surveyed], flags: Flags) -> Result<Option<Others>, String> {
+    // The member leaves the others, so neither their programs nor their failures matter.
+    if flags.force_new {
+        return Ok(Some(Others::Stopped));
+    }
+    let is_closing = |other: &&Surveyed| matches!(other.finding, Finding::Closing);
+    if let Some(closed) = others.iter().find(|other| other.has_closed() || is_closing(other)) {
+        if let Some(open) = others.iter().find(|other| other.is_open()) {
+            warn!(
+                "peer" = %open,
+                "reason" = %closed,
+                "converting for a closed cluster; this member does not connect to etcd"
+            );
+        }
+        return Ok(Some(Others::Stopped));
+    }
+    if others.iter().any(|other| other.program().is_some() || other.is_open()) {
+        check_supported(others)?;
+        let found = others.iter().find(|other| other.outdated_release().is_some());
+        let found = found.filter(|_| !flags.allows_outdated_etcd);
+        return Ok(Some(Others::Running { outdated: found.map(ToString::to_string) }));
+    }
+    // A closed cluster would leave that member out. It has decided, so it waits for no other one.
+    // Its notice does not suffice to follow it, because its conversion can still be refused.
+    if others.iter().any(Surveyed::is_opening) {
+        return Ok(None);
+    }
+    // Without etcd's protocol, only the closed conversion exists.
+    let cannot_ask = others.iter().any(|other| matches!(other.finding, Finding::NotProbed));
+    // Without a majority, etcd commits nothing, and the closed cluster could not serve either. This
+    // member counts as a voter.
+    let voters = || others.iter().filter(|other| !other.member.is_learner);
+    let waiting = 1 + voters().filter(|other| matches!(other.finding, Finding::Waiting)).count();
+    Ok((cannot_ask || 2 * waiting > 1 + voters().count()).then_some(Others::Stopped))
+}
+
+/// Keeps the finding of each member that was opening in the `earlier` survey, until it answers
+/// again. Such a member is silent between its conversion and its start.
+pub(crate) fn remember_opening(others: &mut [Surveyed], earlier: &[Surveyed]) {
+    for other in others {
+        let id = other.member.id;
+        let was_opening = earlier.iter().any(|one| one.member.id == id && one.is_opening());
+        if was_opening && matches!(other.finding, Finding::Absent(_) | Finding::Failed(_)) {
+            other.finding = Finding::Opening;
+        }
+    }
+}
+
+/// The error of a member that must not serve beside this release of etcd.
+pub(crate) fn outdated_etcd(id: NodeId, release: [u16; 3]) -> String {
+    let rule = ApplyRule::PermissionsInTransactions;
+    let upgrade = match rule.first_release(release) {
+        Some(first) => format!("upgrade it to {} or later", PeerProgram::Etcd(first)),
+        None => "upgrade it".to_owned(),
+    };
+    format!(
+        "authentication is enabled, and member {id} runs {}, which {rule}, so the data of the \
+         members could differ: {upgrade}, or set --unsafe-allow-outdated-etcd",
+        PeerProgram::Etcd(release)
+    )
+}
+
+/// Checks that this member can run beside the members of an open cluster.
+fn check_supported(others: &[Surveyed]) -> Result<(), String> {
+    let is_supported = |[major, minor, _]: [u16; 3]| (OLDEST..=NEWEST).contains(&[major, minor]);
+    let supported = || {
+        let dotted = |[major, minor]: [u16; 2]| format!("{major}.{minor}");
+        format!("etcdd can run only beside etcd {} to {}", dotted(OLDEST), dotted(NEWEST))
+    };
+    for other in others {
+        let has_quic = other.member.peer_urls.iter().any(|url| url.starts_with("quic://"));
+        if has_quic || matches!(other.finding, Finding::OutOfReach(_)) {
+            return Err(format!("{other}: {NEEDS_TRANSPORT}"));
+        }
+        if matches!(other.program(), Some(PeerProgram::Etcd(release)) if !is_supported(release)) {
+            return Err(format!("{other}: {}", supported()));
+        }
+    }
+    // A member that is behind reports an older version than its cluster has.
+    let versions = others.iter().filter_map(|other| Some((other.open_version()?, other)));
+    match versions.max_by_key(|(version, _)| *version) {
+        Some((version @ [major, minor, _], other)) if !is_supported(version) => {
+            Err(format!("{other} with the cluster version {major}.{minor}: {}", supported()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The members and their findings, in one line.
+pub(crate) fn list(others: &[Surveyed]) -> String {
+    others.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,120 @@
+//! What a member waits for before it serves clients.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use core::fmt;
+
+use journal::FaultKind;
+use state::Member;
+use units::NodeId;
+
+use crate::facts::{Flags, MemberView};
+
+/// What a member waits for. Pages without a login show it, so it names no key, user or password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// Its files are opened.
+    Data,
+    /// It has etcd's directory, and no other member shows whether etcd still runs.
+    MajorityWithoutEtcd,
+    /// It has etcd's directory, and another member converts for an open cluster.
+    ConvertingPeer,
+    /// It converts etcd's directory.
+    Conversion,
+    /// It fetches a copy from the other members.
+    Repair,
+    /// It resolves the names in its flags, or asks the discovery service.
+    Discovery,
+    /// It asks the members in its flags for their list of members.
+    MemberList,
+    /// It calls its journal, which may have this fault.
+    Journal(Option<FaultKind>),
+    /// It knows no leader, and has no connection to these members.
+    Leader(Vec<Member>),
+    /// It has a journal, and no leader has reached it.
+    Registration,
+    /// It knows a leader, and applies the entries that it lacks.
+    Entries,
+    /// It compares its data with that of the other members.
+    Comparison,
+}
+
+impl Wait {
+    /// What a running member waits for that has not joined.
+    pub(crate) fn of_running(view: &MemberView, flags: Flags) -> Self {
+        if view.journal_fault.is_some() {
+            Self::Journal(view.journal_fault)
+        } else if view.has_leader {
+            Self::Entries
+        } else if flags.has_journal {
+            Self::Registration
+        } else {
+            let mut others = view.others();
+            others.retain(|member| view.unconnected.contains(&NodeId(member.id)));
+            Self::Leader(others)
+        }
+    }
+
+    /// What an operator can do if the wait does not end.
+    #[must_use]
+    pub fn remedy(&self) -> Option<&'static str> {
+        match self {
+            Self::MajorityWithoutEtcd => Some(
+                "make another member reachable, or start etcdd on a majority of the voters; etcd \
+                 can still start on this directory",
+            ),
+            Self::ConvertingPeer => Some(
+                "wait until the member that converts runs, or restart this one if that member is \
+                 lost; etcd can still start on this directory",
+            ),
+            Self::Leader(_) => Some(
+                "start a majority of the voters, and check that they reach each other's peer URLs",
+            ),
+            Self::Registration => Some(
+                "check that the other members reach --initial-advertise-peer-urls, and that this \
+                 member reaches theirs",
+            ),
+            _ => None,
+        }
+    }
+
+    /// The wait in words, for a member with these peer URLs.
+    #[must_use]
+    pub fn describe(&self, peer_urls: &[String]) -> String {
+        match self {
+            Self::Leader(_) | Self::Registration => {
+                format!("{self}; this member's peer URL is {}", peer_urls.join(","))
+            }
+            _ => format!("{self}"),
+        }
+    }
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("waiting for ")?;
+        f.write_str(match self {
+            Self::Data => "the data directory to be opened",
+            Self::MajorityWithoutEtcd => "a running member, or a majority that has left etcd",
+            Self::ConvertingPeer => "a member that converts its directory",
+            Self::Conversion => "the conversion of etcd's data directory",
+            Self::Repair => "a copy of the data that a majority of the voters confirms",
+            Self::Discovery => "the addresses of the other members",
+            Self::MemberList => "the list of members",
+            Self::Journal(None) => "the journal",
+            Self::Journal(Some(fault)) => return write!(f, "the journal: {fault}"),
+            Self::Leader(unconnected) if unconnected.is_empty() => "a leader",
+            Self::Leader(unconnected) => {
+                let mut named = vec![];
+                for Member { id, peer_urls, .. } in unconnected {
+                    named.push(format!("{} at {}", NodeId(*id), peer_urls.join(",")));
+                }
+                return write!(f, "a leader, without a connection to {}", named.join(" and "));
+            }
+            Self::Registration => "a leader that reaches this member",
+            Self::Entries => "the entries that this member lacks",
+            Self::Comparison => "the comparison of its data with that of the other members",
+        })
+    }
+}

@@ -1,0 +1,283 @@
+//! Applying one command.
+
+use alloc::format;
+use alloc::sync::Arc;
+
+use backend::Fault;
+use mvcc::Store;
+use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionResponse, PutRequest};
+use proto::limits::LimitChange;
+use proto::membershippb::Attributes;
+use units::Revision;
+
+use crate::Command;
+use crate::apply::keys::{check_put, revision};
+use crate::apply::tally::CommandKind;
+use crate::apply::work::Work;
+use crate::codec::entry::{known_from, raised_by};
+use crate::codec::operation::Operation;
+use crate::halt::Halt;
+use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, Version};
+use crate::permit::{self, Rules};
+use crate::queries::answer::Answering;
+use crate::records::alarm::{self, Alarms};
+use crate::records::downgrade;
+use crate::records::limits::{ChangeError, KeyChange};
+use crate::records::members::apply_attributes;
+use crate::records::quota::{self, Quota, cost, txn_cost};
+use crate::refusal::{Refusal, header};
+use crate::tables::{CLUSTER, CLUSTER_VERSION, OPEN, V2_INDEX};
+use crate::verdict::Verdict;
+
+impl Work<'_> {
+    /// Applies one command, and counts it. `data` is the content of its entry.
+    pub(crate) fn command(
+        &mut self,
+        command: &Command,
+        data: &[u8],
+    ) -> Result<Result<Verdict, Refusal>, Halt> {
+        let before = self.group.operations();
+        let result = if self.level == Level::FIRST {
+            self.apply_as_etcd(command, data)?
+        } else if known_from(Operation::of(command)) > self.level {
+            // Older members skip commands that they do not know. Until the cluster reaches the
+            // command's level, all members must do the same.
+            Err(Refusal::Unsupported)
+        } else {
+            self.chain(command)?
+        };
+        self.tally.count(
+            CommandKind::of(command),
+            has_succeeded(&result),
+            before,
+            self.group.operations(),
+        );
+        match self.answering {
+            Answering::Collected(bytes) => self.answered_bytes += bytes,
+            Answering::TooLarge => return Ok(result.map(|_| Verdict::Done)),
+            Answering::Unwanted => {}
+        }
+        Ok(result)
+    }
+
+    /// Checks alarms, then permissions, then the quota, and then runs the command, in the order of
+    /// etcd's chain of appliers.
+    pub(crate) fn chain(&mut self, command: &Command) -> Result<Result<Verdict, Refusal>, Fault> {
+        let operation = Operation::of(command);
+        if let Operation::V2(write) = operation {
+            return self.apply_v2(command, write);
+        }
+        if let Err(refusal) = gate(&self.alarms, command) {
+            return Ok(Err(refusal));
+        }
+        if let Operation::ChangeLimits(change) = operation {
+            return self.change_limits(command, change);
+        }
+        if self.auth.is_enabled()
+            && let Err(refusal) = permit::command(
+                &self.auth,
+                Rules::of(self.level, self.open_version),
+                command,
+                self.group.tables(),
+                self.writers,
+            )?
+        {
+            return Ok(Err(refusal));
+        }
+        let quota = Quota { bytes_max: self.config.quota_bytes };
+        // The size is read before the command runs, because `cost` estimates what the command adds
+        // to it.
+        let size = quota::size(self.group.store(), self.lessor.count(), self.v2);
+        let fits = quota.allows(size, cost(command));
+        // The quota may differ between members, so it must not decide whether the command runs.
+        let result = self.run(command, operation)?;
+        // This also ends a refused command. It has changed nothing, so it makes no revision.
+        self.events.extend(self.group.end());
+        if !fits && has_succeeded(&result) {
+            self.exceeded = true;
+            return Ok(Err(Refusal::NoSpace));
+        }
+        Ok(result)
+    }
+
+    /// Executes a command that has passed the checks of [`chain`](Self::chain).
+    pub(crate) fn run(
+        &mut self,
+        command: &Command,
+        operation: Operation<'_>,
+    ) -> Result<Result<Verdict, Refusal>, Fault> {
+        Ok(match operation {
+            Operation::Put(request) => self.checked_put(request)?,
+            Operation::Txn(request) => self.txn(request)?,
+            Operation::DeleteRange(request) => {
+                Ok(Verdict::DeleteRange(self.delete_range(request, &|| command.clone())?))
+            }
+            Operation::Range(request) => {
+                self.group.note_range();
+                self.answering.range(&self.group.reader(), request)?.map(Verdict::Range)
+            }
+            Operation::Alarm(request) => self.alarm(request),
+            Operation::ChangeUsers => self.manage(command),
+            Operation::Checkpoint(request) => {
+                self.checkpoint(command.id, request);
+                Ok(Verdict::Done)
+            }
+            Operation::Compact(request) => {
+                self.compact(Revision(request.revision)).map(Verdict::Compact)
+            }
+            Operation::Grant(request) => self.grant(request).map(Verdict::LeaseGrant),
+            Operation::RememberOrigin(version, request) => {
+                self.remember_origin(version);
+                self.alarm(request)
+            }
+            Operation::Revoke(request) => self.revoke(request)?.map(Verdict::LeaseRevoke),
+            Operation::SetAttributes(request) => {
+                let nothing = Attributes::default();
+                let attributes = request.member_attributes.as_ref().unwrap_or(&nothing);
+                let tables = self.group.tables_mut();
+                apply_attributes(request.member_id, attributes, &mut self.members, tables);
+                Ok(Verdict::Done)
+            }
+            Operation::SetDowngrade(request) => downgrade::apply(request, self.group.tables_mut())
+                .map(|target| {
+                    self.downgrade = target;
+                    Verdict::Done
+                }),
+            Operation::SetVersion(request) => self.raise_level(command, &request.ver)?,
+            Operation::Transition(transition, members) => {
+                self.apply_transition(command, transition, members)?
+            }
+            // These have no effect in etcd either.
+            Operation::ReadUsers | Operation::TestDowngrade(_) => Ok(Verdict::Done),
+            // The first two have checks of their own, so `chain` does not pass them on.
+            Operation::ChangeLimits(_) | Operation::V2(_) | Operation::Unknown => {
+                Err(Refusal::Unsupported)
+            }
+        })
+    }
+
+    fn checked_put(&mut self, request: &PutRequest) -> Result<Result<Verdict, Refusal>, Fault> {
+        if let Err(refusal) = check_put(&self.group.reader(), self.lessor, request)? {
+            return Ok(Err(refusal));
+        }
+        if self.limits.covers(&request.key)
+            && let Some(quota) =
+                self.limits.exceeded_by(&self.group.reader(), &[KeyChange::Put(request)])?
+        {
+            return Ok(Ok(Verdict::OverQuota(quota.into())));
+        }
+        Ok(Ok(Verdict::Put(self.put(request)?)))
+    }
+
+    fn alarm(&mut self, request: &AlarmRequest) -> Result<Verdict, Refusal> {
+        let revision = revision(&self.group);
+        let tables = self.group.tables_mut();
+        alarm::apply(request, &mut self.alarms, tables, revision).map(Verdict::Alarm)
+    }
+
+    /// Applies a command that sets the cluster's version and level, which are in `text`.
+    fn raise_level(
+        &mut self,
+        command: &Command,
+        text: &str,
+    ) -> Result<Result<Verdict, Refusal>, Fault> {
+        // The cluster has been opened for etcd since its leader proposed this level.
+        if command.id == CLOSED_ONLY_ID
+            && self.level < Level::MIGRATION
+            && raised_by(command) > Level::MIGRATION
+        {
+            return Ok(Err(Refusal::Unsupported));
+        }
+        if self.level < Level::IMPORTED && raised_by(command) >= Level::IMPORTED {
+            self.reach_imported(command)?;
+        }
+        Ok(self.set_cluster_version(text))
+    }
+
+    /// Applies [`change_limits`](crate::change_limits).
+    fn change_limits(
+        &mut self,
+        command: &Command,
+        change: &[u8],
+    ) -> Result<Result<Verdict, Refusal>, Fault> {
+        // The cluster may have been opened for etcd since the command was proposed.
+        let change = LimitChange::from_bytes(change).filter(|_| self.level >= Level::LIMITS);
+        let Some(change) = change else { return Ok(Err(Refusal::Unsupported)) };
+        let user = command.header.as_ref().map_or("", |header| &header.username);
+        if let Err(refusal) = self.auth.check_root(user) {
+            return Ok(Err(refusal.into()));
+        }
+        Ok(match Arc::make_mut(&mut self.limits).change(change, &mut self.group)? {
+            Ok(()) => Ok(Verdict::Done),
+            Err(ChangeError::Missing) => Err(Refusal::KeyNotFound),
+            Err(ChangeError::OutOfBounds) => Err(Refusal::KeyLength),
+        })
+    }
+
+    fn compact(&mut self, to: Revision) -> Result<CompactionResponse, Refusal> {
+        let Store { compacted: before, finished, .. } = *self.group.store();
+        self.group.compact(to)?;
+        let is_first = self.compacted.replace(to).is_none();
+        self.compacted_before = (is_first && before == finished).then_some(before);
+        Ok(CompactionResponse { header: header(revision(&self.group)) })
+    }
+
+    /// Sets the cluster's version. Raises the level, but never lowers it. A raised level closes
+    /// the cluster, unless an entry has opened it.
+    fn set_cluster_version(&mut self, text: &str) -> Result<Verdict, Refusal> {
+        let CommonVersion { version, level } =
+            CommonVersion::read(text).ok_or(Refusal::Unsupported)?;
+        // A member that replays old versions must not report them: a leader that runs etcd 3.5
+        // would lower the cluster's version.
+        let open_version = self.open_version.filter(|_| level <= self.level);
+        let open_version = open_version.map(|open| open.max(version));
+        self.store_versions(CommonVersion { version, level: level.max(self.level) }, open_version);
+        Ok(Verdict::Done)
+    }
+
+    /// Sets the cluster's version and level, and whether it is open.
+    pub(crate) fn store_versions(&mut self, common: CommonVersion, open_version: Option<Version>) {
+        let tables = self.group.tables_mut();
+        tables.put(CLUSTER, CLUSTER_VERSION, format!("{common}").into_bytes());
+        match open_version {
+            Some(version) => tables.put(CLUSTER, OPEN, format!("{version}").into_bytes()),
+            None if self.open_version.is_some() => {
+                tables.delete(CLUSTER, OPEN);
+                tables.delete(CLUSTER, V2_INDEX);
+            }
+            None => {}
+        }
+        (self.cluster_version, self.level) = (Some(common.version), common.level);
+        self.open_version = open_version;
+    }
+}
+
+/// Whether a command has had its effect.
+fn has_succeeded(result: &Result<Verdict, Refusal>) -> bool {
+    !matches!(result, Err(_) | Ok(Verdict::OverQuota(_)))
+}
+
+/// Checks whether an alarm forbids the command.
+pub(crate) fn gate(alarms: &Alarms, command: &Command) -> Result<(), Refusal> {
+    let touches_keys = command.range.is_some()
+        || command.put.is_some()
+        || command.delete_range.is_some()
+        || command.txn.is_some()
+        || command.compaction.is_some()
+        || command.lease_grant.is_some()
+        || command.lease_revoke.is_some();
+    if touches_keys && alarms.any(AlarmType::Corrupt) {
+        return Err(Refusal::Corrupt);
+    }
+    if takes_space(command) && alarms.any(AlarmType::Nospace) {
+        return Err(Refusal::NoSpace);
+    }
+    Ok(())
+}
+
+/// Whether the alarm NOSPACE forbids the command.
+pub(crate) fn takes_space(command: &Command) -> bool {
+    command.put.is_some()
+        || command.txn.as_ref().is_some_and(|txn| txn_cost(txn) > 0)
+        || command.lease_grant.is_some()
+}

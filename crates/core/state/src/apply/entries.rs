@@ -1,0 +1,264 @@
+//! Applying a group of log entries: decoding them, and choosing what applies each one.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use backend::Fault;
+use mvcc::{Group, Heads};
+use prost::Message;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use proto::raftpb;
+use units::{Entry, EntryKind, Index, Position};
+
+use crate::Command;
+use crate::apply::work::Work;
+use crate::codec::entry::{decode, raised_by};
+use crate::codec::etcd_v2::{V2Effect, V2Request};
+use crate::codec::undecoded::Undecoded;
+use crate::halt::{Halt, check};
+use crate::published::Published;
+use crate::queries::answer::Answering;
+use crate::records::members::{
+    MemberChange, Members, apply_attributes, apply_change, learner_limit,
+};
+use crate::records::out_of_service::OutOfService;
+use crate::refusal::Refusal;
+use crate::verdict::{Completion, Verdict};
+
+/// So many commands are decoded together, so that the processor can load their heads at once.
+const DECODED_AHEAD: usize = 16;
+
+/// What happens in an open cluster at an entry that cannot be applied as in etcd.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfIncompatible {
+    Halt,
+    LeaveService,
+}
+
+/// The fields `completions` and `changes` of [`Applied`](crate::Applied).
+pub(crate) type Results = (Vec<Completion>, Vec<(Index, bool)>);
+
+/// A request id, 0 if there is none, and the result of the request.
+type End = (u64, Result<Verdict, Refusal>);
+
+impl Work<'_> {
+    /// Applies entries until the group is full.
+    pub(crate) fn entries(
+        &mut self,
+        fresh: &[Entry],
+        is_awaited: &dyn Fn(u64) -> bool,
+        if_incompatible: IfIncompatible,
+    ) -> Result<Results, Halt> {
+        let (mut completions, mut changes) = (Vec::with_capacity(fresh.len()), Vec::new());
+        let mut commands = Vec::with_capacity(fresh.len().min(DECODED_AHEAD));
+        for entries in fresh.chunks(DECODED_AHEAD) {
+            commands.clear();
+            commands.extend(entries.iter().map(|entry| match entry.kind {
+                EntryKind::Normal => decode(entry.data.clone()),
+                EntryKind::ConfChange | EntryKind::ConfChangeV2 => Ok(Command::default()),
+            }));
+            self.group.prefetch(commands.iter().flatten().filter_map(main_key));
+            for (entry, command) in entries.iter().zip(&commands) {
+                assert_eq!(entry.index, self.position.index.next(), "entries must be without gaps");
+                if entry.term != self.position.term {
+                    self.lessor.begin_term(self.now);
+                }
+                self.position = Position { term: entry.term, index: entry.index };
+                let end = match self.entry(entry, command, is_awaited) {
+                    Err(Halt::Incompatible { why, .. })
+                        if if_incompatible == IfIncompatible::LeaveService
+                            && self.open_version.is_some() =>
+                    {
+                        self.leave_service(format!("which it cannot apply as etcd does: {why}"));
+                        None
+                    }
+                    end => end?,
+                };
+                if entry.kind != EntryKind::Normal {
+                    changes.push((entry.index, end.as_ref().is_some_and(|(_, end)| end.is_ok())));
+                }
+                if let Some((request, result)) = end.filter(|(request, _)| *request != 0) {
+                    completions.push(Completion { index: entry.index, request, result });
+                }
+                if self.group.is_full(self.batch_bytes_max.saturating_sub(self.answered_bytes)) {
+                    return Ok((completions, changes));
+                }
+            }
+        }
+        Ok((completions, changes))
+    }
+
+    /// Applies one entry. Returns `None` for an empty one, and for a successful command without a
+    /// caller.
+    fn entry(
+        &mut self,
+        entry: &Entry,
+        command: &Result<Command, prost::DecodeError>,
+        is_awaited: &dyn Fn(u64) -> bool,
+    ) -> Result<Option<End>, Halt> {
+        match entry.kind {
+            EntryKind::Normal if entry.data.is_empty() => Ok(None),
+            EntryKind::Normal if self.out_of_service.is_some() => {
+                self.follow_members(entry, command).map(|()| None)
+            }
+            EntryKind::Normal => {
+                let translated;
+                let command = match command {
+                    Ok(command) => command,
+                    Err(error) => match self.translate(entry, error)? {
+                        V2Effect::Command(command) => {
+                            translated = command;
+                            &*translated
+                        }
+                        V2Effect::Read => return Ok(None),
+                        V2Effect::Write(id, request) => {
+                            self.write_v2_as_etcd(*request)?;
+                            return Ok(
+                                (id != 0 && is_awaited(id)).then_some((id, Ok(Verdict::Done)))
+                            );
+                        }
+                    },
+                };
+                // The member stops before the entry takes effect. A newer version can then apply
+                // it.
+                check(raised_by(command), self.config.level)?;
+                let header = command.header.as_ref().map_or(0, |header| header.id);
+                let request = if header == 0 { command.id } else { header };
+                let is_wanted = request != 0 && is_awaited(request);
+                self.answering =
+                    if is_wanted { Answering::Collected(0) } else { Answering::Unwanted };
+                let result = self.command(command, &entry.data)?;
+                Ok((is_wanted || result.is_err()).then_some((request, result)))
+            }
+            EntryKind::ConfChange => {
+                let change = raftpb::ConfChange::decode(entry.data.clone())
+                    .map_err(|error| unreadable(entry, &error))?;
+                Ok(Some((change.id(), self.change(&change)?)))
+            }
+            // Members change one at a time, so no member proposes this kind of entry. If the log
+            // has one, every member refuses it.
+            EntryKind::ConfChangeV2 => Ok(Some((0, Err(Refusal::Unsupported)))),
+        }
+    }
+
+    /// The effect of an entry that does not decode as a command. As in etcd, such an entry can be a
+    /// request of the v2 API.
+    ///
+    /// This holds at every level, because a member can propose such a request just before the
+    /// cluster is closed.
+    #[cold]
+    fn translate(&self, entry: &Entry, error: &prost::DecodeError) -> Result<V2Effect, Halt> {
+        let incompatible = |why: String| Halt::Incompatible { index: entry.index, why };
+        if let Some(request) = V2Request::read(&entry.data) {
+            return request.effect().map_err(incompatible);
+        }
+        match Undecoded::read(&entry.data) {
+            Some(Undecoded::Like(command)) => Ok(V2Effect::Command(command)),
+            Some(command) => match command.incompatibility(&self.auth) {
+                Some(why) => Err(incompatible(why.into())),
+                None => Ok(V2Effect::Read),
+            },
+            None if self.open_version.is_some() => Err(incompatible(format!("{error}"))),
+            None => Err(unreadable(entry, error).into()),
+        }
+    }
+
+    /// Marks an open state as out of service. The first reason stays.
+    pub(crate) fn leave_service(&mut self, why: String) {
+        let Some(version) = self.open_version.filter(|_| self.out_of_service.is_none()) else {
+            return;
+        };
+        let reason = OutOfService { index: self.position.index, why };
+        reason.write(self.group.tables_mut(), version);
+        self.out_of_service = Some(Arc::new(reason));
+    }
+
+    /// Applies a normal entry while the state is out of service. It only notes the names of
+    /// members. A waiting caller gets no answer, because other members apply its command.
+    #[cold]
+    fn follow_members(
+        &mut self,
+        entry: &Entry,
+        command: &Result<Command, prost::DecodeError>,
+    ) -> Result<(), Halt> {
+        let translated = command.as_ref().err().map(|error| self.translate(entry, error));
+        let command = match (command, &translated) {
+            (Ok(command), _) => command,
+            (_, Some(Ok(V2Effect::Command(command)))) => &**command,
+            _ => return Ok(()),
+        };
+        check(raised_by(command), self.config.level)?;
+        if let Some(set) = &command.cluster_member_attr_set {
+            let attributes = set.member_attributes.clone().unwrap_or_default();
+            apply_attributes(
+                set.member_id,
+                &attributes,
+                &mut self.members,
+                self.group.tables_mut(),
+            );
+        }
+        Ok(())
+    }
+
+    fn change(&mut self, change: &raftpb::ConfChange) -> Result<Result<Verdict, Refusal>, Fault> {
+        let change = match MemberChange::read(change) {
+            Ok(change) => change,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let limit = learner_limit(self.level, self.cluster_version, self.config.learners_max);
+        let state = (&mut self.members, &mut self.conf_state);
+        if let Err(refusal) = apply_change(change.clone(), state, self.group.tables_mut(), limit) {
+            return Ok(Err(refusal));
+        }
+        self.follow_v2_change(&change)?;
+        Ok(Ok(Verdict::Members(self.members.clone())))
+    }
+
+    pub(crate) fn proposals(&self) -> Vec<Command> {
+        // An alarm of any member already makes all members refuse commands that take space.
+        if !self.exceeded || self.alarms.any(AlarmType::Nospace) {
+            return Vec::new();
+        }
+        let alarm = Some(AlarmRequest {
+            action: AlarmAction::Activate.into(),
+            member_id: self.config.node.0,
+            alarm: AlarmType::Nospace.into(),
+        });
+        alloc::vec![Command { alarm, ..Command::default() }]
+    }
+}
+
+/// The members after an entry, given the members before it. Nothing is written. An entry that the
+/// state machine would refuse changes nothing.
+#[must_use]
+pub fn foresee(
+    published: &Published,
+    mut members: Arc<Members>,
+    entry: &Entry,
+    learners_max: usize,
+) -> Arc<Members> {
+    if let Some(change) = MemberChange::of_entry(entry) {
+        let mut scratch = Group::new(&published.snapshot, Heads::new());
+        let state = (&mut members, &mut Arc::default());
+        let limit = learner_limit(published.level, published.cluster_version, learners_max);
+        _ = apply_change(change, state, scratch.tables_mut(), limit);
+    }
+    members
+}
+
+/// The key whose head a command most likely reads.
+fn main_key(command: &Command) -> Option<&[u8]> {
+    match &command.put {
+        Some(put) => Some(&put.key),
+        None => Some(&command.txn.as_ref()?.compare.first()?.key),
+    }
+}
+
+/// The fault for a malformed committed entry. The member must stop, because it would otherwise
+/// differ from the others.
+fn unreadable(entry: &Entry, error: &prost::DecodeError) -> Fault {
+    Fault::Corrupt { file: format!("log entry {}", entry.index), what: format!("{error}") }
+}

@@ -1,0 +1,128 @@
+//! Records that only data from etcd contains: permissions with an empty key, and keys that name a
+//! lease that does not exist.
+//!
+//! In etcd, such a permission permits nothing, and such a key is attached to no lease. Older
+//! versions of this program apply commands by other rules. So etcd's rules take effect at
+//! [`Level::IMPORTED`]. Below it, a member does not propose a command for which they matter.
+//!
+//! They also hold at [`Level::FIRST`], at which etcd may be a member. The first release cannot
+//! tell, because it has no such records.
+
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+use backend::{Direction, Fault, Projection, Step, View};
+use bytes::Bytes;
+use mvcc::{Unfolded, change_memory};
+use units::LeaseId;
+
+use crate::Command;
+use crate::apply::keys::attach;
+use crate::apply::work::Work;
+use crate::codec::entry::needed_by;
+use crate::level::Level;
+use crate::permit::{self, Rules, Writers};
+use crate::published::Published;
+use crate::refusal::Refusal;
+use crate::tables::{
+    LEASE_KEYS, after_lease, each_lease_key, lease_exists, lease_key_key, read_lease,
+};
+
+impl Level {
+    /// The level from which a permission with an empty key permits nothing, and a key is not
+    /// attached to a lease that does not exist.
+    pub const IMPORTED: Self = Self(5);
+
+    /// Whether the rules of [`IMPORTED`](Self::IMPORTED) hold at this level.
+    pub(crate) fn has_imported_rules(self) -> bool {
+        self >= Self::IMPORTED || self == Self::FIRST
+    }
+}
+
+impl Published {
+    /// The lowest level at which a command has the same result as in etcd. Ask this before the
+    /// command is proposed, if the cluster is below [`Level::IMPORTED`]. An open cluster needs no
+    /// level.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error means that the caller has no permission.
+    pub fn level_for(&self, command: &Command) -> Result<Result<Level, Refusal>, Fault> {
+        if self.open_version.is_some() {
+            return Ok(Ok(Level::FIRST));
+        }
+        let (view, auth) = (&**self.snapshot.view(), &self.auth);
+        let user = command.header.as_ref().map_or("", |header| &header.username);
+        if auth.is_enabled()
+            && auth.has_empty_key(user)
+            && let Err(refusal) = permit::command(
+                auth,
+                Rules::of(Level::IMPORTED, None),
+                command,
+                view,
+                &mut Writers::default(),
+            )?
+        {
+            return Ok(Err(refusal));
+        }
+        let mut needed = needed_by(command);
+        if let Some(id) = command.lease_grant.as_ref().map(|grant| LeaseId(grant.id))
+            && !lease_exists(view, id)?
+        {
+            each_lease_key(view, id, &[], &mut |_| {
+                needed = needed.max(Level::IMPORTED);
+                Step::Stop
+            })?;
+        }
+        Ok(Ok(needed))
+    }
+}
+
+impl Work<'_> {
+    /// Detaches all keys from leases that do not exist. `command` raises the cluster to
+    /// [`Level::IMPORTED`], and repeats this after a crash.
+    pub(crate) fn reach_imported(&mut self, command: &Command) -> Result<(), Fault> {
+        // These checks have followed the rules of a lower level.
+        *self.writers = Writers::default();
+        let mut first = Bytes::new();
+        loop {
+            let (mut stray, mut bytes) = (Vec::new(), 0);
+            let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
+            let view = Unfolded(self.group.tables());
+            view.scan(
+                LEASE_KEYS,
+                bounds,
+                Direction::Ascending,
+                Projection::Keys,
+                &mut |key, _| {
+                    let id = read_lease(key);
+                    if self.lessor.record(id).is_some() {
+                        return after_lease(id).map_or(Step::Stop, Step::Seek);
+                    }
+                    stray.push(Bytes::copy_from_slice(key));
+                    bytes += change_memory(key.len(), 0);
+                    if bytes < self.batch_bytes_max { Step::Next } else { Step::Stop }
+                },
+            )?;
+            stray.iter().for_each(|key| self.group.tables_mut().delete_folded(LEASE_KEYS, key));
+            match stray.pop() {
+                Some(last) if bytes >= self.batch_bytes_max => first = last,
+                Some(_) | None => return Ok(()),
+            }
+            self.write_piece(command)?;
+        }
+    }
+
+    /// Attaches a key that is put with the lease that it already names, if the lease was granted
+    /// after the key had named it.
+    pub(crate) fn attach_again(&mut self, key: &[u8], id: LeaseId) -> Result<(), Fault> {
+        if self.level.has_imported_rules()
+            && self.lessor.record(id).is_some()
+            && Unfolded(self.group.tables()).get(LEASE_KEYS, &lease_key_key(id, key))?.is_none()
+        {
+            attach(self.group.tables_mut(), key, LeaseId::NONE, id);
+            self.writers.forget(id);
+        }
+        Ok(())
+    }
+}

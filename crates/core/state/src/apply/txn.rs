@@ -1,0 +1,319 @@
+//! Transactions: choose the branches from the state before, check their operations, then execute
+//! them.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use backend::{Fault, View};
+use lease::Lessor;
+use mvcc::{Interval, Reader};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
+use proto::spliced::{RangeResponse, Response, ResponseOp, TxnResponse};
+use units::Revision;
+
+use crate::Command;
+use crate::apply::keys::{check_put, check_put_in_view, revision};
+use crate::apply::work::Work;
+use crate::queries::answer::{ANSWER_BYTES_MAX, Answering, PREVIOUS_FACTOR, PREVIOUS_OVERHEAD};
+use crate::queries::compare::all_hold;
+use crate::queries::range::Query;
+use crate::records::limits::KeyChange;
+use crate::refusal::{Refusal, header};
+use crate::verdict::Verdict;
+
+/// A range with a limit up to this one counts as small when the size of an answer is estimated.
+/// Locks read such ranges with each request.
+const FEW_RECORDS: i64 = 16;
+
+/// Whether a transaction only reads, so that it does not have to go through the log. A transaction
+/// that contains another one always goes through the log, as in etcd.
+#[must_use]
+pub fn is_read_only(txn: &TxnRequest) -> bool {
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.all(|op| matches!(op.request, Some(Request::RequestRange(_))))
+}
+
+/// Whether a transaction that only reads accepts an old state: all of its ranges are serializable.
+#[must_use]
+pub fn is_serializable(txn: &TxnRequest) -> bool {
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
+}
+
+impl Work<'_> {
+    /// Executes a transaction that may write.
+    pub(crate) fn txn(&mut self, request: &TxnRequest) -> Result<Result<Verdict, Refusal>, Fault> {
+        let reader = self.group.reader();
+        let plan = Plan::choose(&reader, request)?;
+        if let Err(refusal) = plan.check(&reader, Some(self.lessor))? {
+            return Ok(Err(refusal));
+        }
+        if self.limits.has_quotas()
+            && let Some(quota) = self.limits.exceeded_by(&reader, &plan.key_changes())?
+        {
+            return Ok(Ok(Verdict::OverQuota(quota.into())));
+        }
+        let mut response = plan.run(self, &plan, &mut 0)?;
+        response.header = header(revision(&self.group));
+        Ok(Ok(Verdict::Txn(response)))
+    }
+
+    /// Executes the [rest](Plan::rest) of a transaction. It is not checked again, because the
+    /// earlier operations have changed the state.
+    pub(crate) fn finish_txn(&mut self, rest: &TxnRequest) -> Result<(), Fault> {
+        let plan = Plan::choose(&self.group.reader(), rest)?;
+        plan.run(self, &plan, &mut 0).map(drop)
+    }
+
+    /// Executes an operation that is not a transaction. `rest` returns a command that makes its
+    /// changes and all later ones.
+    fn operation(
+        &mut self,
+        op: &RequestOp,
+        rest: &dyn Fn() -> Command,
+    ) -> Result<Option<Response>, Fault> {
+        Ok(match &op.request {
+            Some(Request::RequestDeleteRange(request)) => {
+                Some(Response::ResponseDeleteRange(self.delete_range(request, rest)?))
+            }
+            Some(Request::RequestPut(request)) => {
+                self.make_room(rest)?;
+                Some(Response::ResponsePut(self.put(request)?))
+            }
+            Some(Request::RequestRange(request)) => {
+                self.group.note_range();
+                let (answering, reader) = (&mut self.answering, self.group.reader());
+                Some(Response::ResponseRange(checked_range(answering, &reader, request)?))
+            }
+            Some(Request::RequestTxn(_)) | None => None,
+        })
+    }
+}
+
+/// Executes a transaction that [only reads](is_read_only). `None` means too large an answer.
+pub(crate) fn read(
+    reader: &Reader<'_>,
+    request: &TxnRequest,
+    bytes_max: usize,
+) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
+    let plan = Plan::choose(reader, request)?;
+    if let Err(refusal) = plan.check(reader, None)? {
+        return Ok(Err(refusal));
+    }
+    let (mut responses, mut answering) =
+        (Vec::with_capacity(plan.ops.len()), Answering::within(bytes_max));
+    for op in plan.ops {
+        let Some(Request::RequestRange(request)) = &op.request else {
+            return Ok(Err(Refusal::Unsupported));
+        };
+        let response = checked_range(&mut answering, reader, request)?;
+        if answering == Answering::TooLarge {
+            return Ok(Ok(None));
+        }
+        responses.push(answer(Some(Response::ResponseRange(response))));
+    }
+    let header = header(reader.newest());
+    Ok(Ok(Some(TxnResponse { header, succeeded: plan.succeeded, responses })))
+}
+
+/// Checks a transaction without executing it. Returns the operations that would run, in their
+/// order. None of them is a transaction.
+pub(crate) fn checked_operations<'a>(
+    reader: &Reader<'_>,
+    view: &dyn View,
+    request: &'a TxnRequest,
+) -> Result<Result<Vec<&'a RequestOp>, Refusal>, Fault> {
+    let ops = Plan::choose(reader, request)?.flat();
+    for op in &ops {
+        let result = match &op.request {
+            Some(Request::RequestRange(range)) => check_range(reader, range),
+            Some(Request::RequestPut(put)) => check_put_in_view(reader, view, put)?,
+            _ => Ok(()),
+        };
+        if let Err(refusal) = result {
+            return Ok(Err(refusal));
+        }
+    }
+    Ok(Ok(ops))
+}
+
+/// How many times the store's size the operations in all branches can answer with. Operations that
+/// read few records do not count.
+pub(crate) fn answer_factor(txn: &TxnRequest) -> u64 {
+    let count = |op: &RequestOp| match &op.request {
+        Some(Request::RequestDeleteRange(delete)) => {
+            PREVIOUS_FACTOR * u64::from(delete.prev_kv && !delete.range_end.is_empty())
+        }
+        Some(Request::RequestRange(range)) => {
+            let is_few = range.count_only || (1..=FEW_RECORDS).contains(&range.limit);
+            u64::from(!is_few && !range.range_end.is_empty())
+        }
+        Some(Request::RequestTxn(txn)) => answer_factor(txn),
+        Some(Request::RequestPut(_)) | None => 0,
+    };
+    txn.success.iter().chain(&txn.failure).map(count).sum()
+}
+
+/// See [`read::answer_bytes`](crate::read::answer_bytes).
+pub(crate) fn answer_bytes(reader: &Reader<'_>, txn: &TxnRequest) -> Result<usize, Fault> {
+    let measure = |range: &RangeRequest| match reader.resolve(Revision(range.revision)) {
+        Ok(at) if !range.count_only => Query::new(range).measure(reader, at),
+        Ok(_) | Err(_) => Ok((0, 0, false)),
+    };
+    let mut bytes = 0;
+    for op in Plan::choose(reader, txn)?.flat() {
+        match &op.request {
+            Some(Request::RequestRange(range)) if bytes <= ANSWER_BYTES_MAX => {
+                bytes += measure(range)?.1;
+            }
+            Some(Request::RequestDeleteRange(delete)) => {
+                if delete.prev_kv {
+                    let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
+                    let range = RangeRequest { key, range_end, ..RangeRequest::default() };
+                    let (records, encoded, _) = measure(&range)?;
+                    bytes += encoded + records * PREVIOUS_OVERHEAD;
+                }
+                // Later operations may find fewer keys than this state has.
+                break;
+            }
+            Some(Request::RequestPut(put)) if put.prev_kv => {
+                bytes +=
+                    measure(&RangeRequest { key: put.key.clone(), ..RangeRequest::default() })?.1;
+            }
+            _ => {}
+        }
+    }
+    Ok(bytes)
+}
+
+/// The branches that a transaction takes: its own, and those of nested transactions. All
+/// comparisons use the state before the transaction, so the branches are known before its first
+/// operation.
+struct Plan<'a> {
+    succeeded: bool,
+    ops: &'a [RequestOp],
+    /// The branches of each nested transaction in `ops`, in order.
+    nested: Vec<Plan<'a>>,
+}
+
+impl<'a> Plan<'a> {
+    fn choose(reader: &Reader<'_>, txn: &'a TxnRequest) -> Result<Self, Fault> {
+        let succeeded = all_hold(reader, &txn.compare)?;
+        let ops = if succeeded { &txn.success } else { &txn.failure };
+        let mut nested = Vec::new();
+        for op in ops {
+            if let Some(Request::RequestTxn(txn)) = &op.request {
+                nested.push(Self::choose(reader, txn)?);
+            }
+        }
+        Ok(Self { succeeded, ops, nested })
+    }
+
+    /// Checks all operations, so that none of them fails after an earlier one has written.
+    fn check(
+        &self,
+        reader: &Reader<'_>,
+        lessor: Option<&Lessor>,
+    ) -> Result<Result<(), Refusal>, Fault> {
+        let mut nested = self.nested.iter();
+        for op in self.ops {
+            let result = match (&op.request, lessor) {
+                (Some(Request::RequestRange(range)), _) => check_range(reader, range),
+                (Some(Request::RequestPut(put)), Some(lessor)) => check_put(reader, lessor, put)?,
+                (Some(Request::RequestTxn(_)), _) => {
+                    let plan = nested.next().expect("the plan contains each nested one");
+                    plan.check(reader, lessor)?
+                }
+                // Only a transaction without puts is checked without a lessor.
+                (Some(Request::RequestDeleteRange(_) | Request::RequestPut(_)) | None, _) => Ok(()),
+            };
+            if result.is_err() {
+                return Ok(result);
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// The operations of this and the nested branches, in the order in which they run.
+    fn flat(&self) -> Vec<&'a RequestOp> {
+        let (mut nested, mut flat) = (self.nested.iter(), Vec::new());
+        for op in self.ops {
+            if let Some(Request::RequestTxn(_)) = op.request {
+                flat.extend(nested.next().expect("the plan contains each nested one").flat());
+            } else {
+                flat.push(op);
+            }
+        }
+        flat
+    }
+
+    /// The puts and deletions among the [operations](Self::flat).
+    fn key_changes(&self) -> Vec<KeyChange<'a>> {
+        let change = |op: &'a RequestOp| match op.request.as_ref()? {
+            Request::RequestPut(put) => Some(KeyChange::Put(put)),
+            Request::RequestDeleteRange(delete) => {
+                Some(KeyChange::Delete(Interval::new(delete.key.clone(), delete.range_end.clone())))
+            }
+            Request::RequestRange(_) | Request::RequestTxn(_) => None,
+        };
+        self.flat().into_iter().filter_map(change).collect()
+    }
+
+    /// A command that makes the changes after so many [operations](Self::flat).
+    fn rest(&self, done: usize) -> Command {
+        let writes = |op: &&RequestOp| !matches!(op.request, Some(Request::RequestRange(_)));
+        let success = self.flat().into_iter().skip(done).filter(writes).cloned().collect();
+        Command { txn: Some(TxnRequest { success, ..TxnRequest::default() }), ..Command::default() }
+    }
+
+    /// Executes the operations. `done` counts the [operations](Self::flat) of the outermost plan.
+    fn run(
+        &self,
+        work: &mut Work<'_>,
+        outermost: &Self,
+        done: &mut usize,
+    ) -> Result<TxnResponse, Fault> {
+        let mut nested = self.nested.iter();
+        let mut responses = Vec::with_capacity(self.ops.len());
+        for op in self.ops {
+            responses.push(answer(if let Some(Request::RequestTxn(_)) = op.request {
+                let plan = nested.next().expect("the plan contains each nested one");
+                Some(Response::ResponseTxn(plan.run(work, outermost, done)?))
+            } else {
+                let before = mem::replace(done, *done + 1);
+                work.operation(op, &|| outermost.rest(before))?
+            }));
+        }
+        // Only the outermost transaction has a revision in its header, as in etcd. `txn` sets it.
+        let header = Some(ResponseHeader::default());
+        Ok(TxnResponse { header, succeeded: self.succeeded, responses })
+    }
+}
+
+/// Checks whether the revision of a range can be read. Unlike in a plain range, a negative revision
+/// is taken literally, because etcd does the same.
+fn check_range(reader: &Reader<'_>, request: &RangeRequest) -> Result<(), Refusal> {
+    if request.revision == 0 {
+        Ok(())
+    } else if request.revision > reader.newest().0 {
+        Err(Refusal::Future)
+    } else if request.revision < reader.compacted().0 {
+        Err(Refusal::Compacted)
+    } else {
+        Ok(())
+    }
+}
+
+fn checked_range(
+    answering: &mut Answering,
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+) -> Result<RangeResponse, Fault> {
+    let response = answering.range(reader, request)?;
+    Ok(response.expect("the revision was checked, and a txn cannot compact it"))
+}
+
+fn answer(response: Option<Response>) -> ResponseOp {
+    ResponseOp { response }
+}

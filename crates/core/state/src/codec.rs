@@ -1,0 +1,8 @@
+//! The encodings of commands. Released versions and etcd read them, so they never change.
+//! All other modules ask for a command's [`Operation`](operation::Operation).
+
+pub(crate) mod entry;
+pub(crate) mod etcd_v2;
+pub(crate) mod kinds;
+pub(crate) mod operation;
+pub(crate) mod undecoded;

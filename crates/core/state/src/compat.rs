@@ -1,0 +1,73 @@
+//! Released types, and their conversions from their successors.
+
+use alloc::sync::Arc;
+
+use proto::etcdserverpb::{
+    AlarmResponse, AuthenticateResponse, CompactionResponse, LeaseGrantResponse,
+    LeaseRevokeResponse,
+};
+use proto::limits::PrefixQuota;
+use proto::spliced::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
+
+use crate::records::members::Members;
+use crate::refusal::Refusal;
+use crate::verdict::Verdict;
+
+/// The response to a command, with only the revision in its header. Its successor is [`Verdict`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum Outcome {
+    /// The response to an alarm request: the alarms that it lists or changes.
+    Alarm(AlarmResponse),
+    /// The response to a login, with the token.
+    Authenticate(AuthenticateResponse),
+    /// The response to a compaction. The compaction is scheduled at this point. It has finished
+    /// when the published store's `finished` has reached its revision.
+    Compact(CompactionResponse),
+    /// The response to a deletion.
+    DeleteRange(DeleteRangeResponse),
+    /// The command has succeeded and has no response, or one that exceeds
+    /// [`ANSWER_BYTES_MAX`](crate::ANSWER_BYTES_MAX).
+    Done,
+    /// The response to the grant of a lease.
+    LeaseGrant(LeaseGrantResponse),
+    /// The response to the revocation of a lease.
+    LeaseRevoke(LeaseRevokeResponse),
+    /// The members after a membership change.
+    Members(Arc<Members>),
+    /// The response to a put.
+    Put(PutResponse),
+    /// The response to a range that went through the log.
+    Range(RangeResponse),
+    /// The response to a transaction.
+    Txn(TxnResponse),
+}
+
+impl Outcome {
+    /// Always `None`: a command that exceeds a quota has no outcome, but is refused with
+    /// [`Refusal::NoSpace`]. [`Verdict::OverQuota`] names the quota.
+    #[must_use]
+    pub fn exceeded_quota(&self) -> Option<PrefixQuota> {
+        None
+    }
+}
+
+impl TryFrom<Verdict> for Outcome {
+    type Error = Refusal;
+
+    fn try_from(verdict: Verdict) -> Result<Self, Refusal> {
+        Ok(match verdict {
+            Verdict::Alarm(response) => Self::Alarm(response),
+            Verdict::Authenticate(response) => Self::Authenticate(response),
+            Verdict::Compact(response) => Self::Compact(response),
+            Verdict::DeleteRange(response) => Self::DeleteRange(response),
+            Verdict::Done | Verdict::V2(_) => Self::Done,
+            Verdict::LeaseGrant(response) => Self::LeaseGrant(response),
+            Verdict::LeaseRevoke(response) => Self::LeaseRevoke(response),
+            Verdict::Members(members) => Self::Members(members),
+            Verdict::OverQuota(_) => return Err(Refusal::NoSpace),
+            Verdict::Put(response) => Self::Put(response),
+            Verdict::Range(response) => Self::Range(response),
+            Verdict::Txn(response) => Self::Txn(response),
+        })
+    }
+}

@@ -1,0 +1,412 @@
+//! Fills an engine from the buckets of etcd's database file, in bounded memory.
+//!
+//! ```text
+//!   bucket `key` ──► Group::insert ──► versions, already in order ──────────┐
+//!                          └──► heads, history, keys of leases ──► scratch ──┴──► replace
+//!   other buckets ───────────────────────────────────────────────────┘
+//! ```
+//!
+//! The file is sorted by revision, and most tables by key. A second engine sorts these. The
+//! versions, which contain the large values, bypass it and are written once.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::{fmt, mem};
+
+use backend::{Backend, Fault, Records, Table};
+use bytes::Bytes;
+use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
+use proto::limits::{LimitChange, LimitList, RECORD_KEY};
+use units::{LeaseId, NodeId, Position, Revision};
+
+use super::{
+    BUCKETS, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, LIMITS, MEMBERS, MEMBERS_REMOVED,
+    META, Origin, SCHEDULED, V2,
+};
+use crate::apply::keys::attach;
+use crate::published::Published;
+use crate::records::limits::Limits;
+use crate::tables::is_first_auth_revision;
+use crate::{CommonVersion, Export, Level, Member, Members, Version, tables};
+
+/// Limit of the records in one batch of the scratch engine, in bytes.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// What a record adds to a batch besides its own bytes.
+const RECORD_OVERHEAD: usize = 256;
+
+/// The version and the level of a loaded state. The level is the lowest that has users. It does not
+/// follow the newest level, because different versions of this program may load the members of one
+/// cluster.
+const LOADED: CommonVersion =
+    CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::LOADED };
+
+/// Why a file with the empty record of `--bump-revision` cannot be loaded beside etcd. etcd treats
+/// it as a key that cannot be deleted, so no compaction removes it from the hash.
+const BUMPED: &str = "it was restored with --bump-revision, which leaves a record that only etcd \
+    hashes; stop all members and start them with etcdd together, or copy the keys to a new cluster";
+
+/// The records of a bucket, in ascending order.
+pub type Bucket<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + 'a>;
+
+type OpenBucket<'a> = Box<dyn Fn(&str) -> Result<Bucket<'a>, Fault> + 'a>;
+
+/// A database file of etcd that can be read.
+pub struct File<'a> {
+    /// The name of the file in errors.
+    pub name: String,
+    /// Opens a bucket by its name. A missing bucket has no records.
+    pub bucket: OpenBucket<'a>,
+}
+
+/// How far the history in a file is compacted; −1 stands for no compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compactions {
+    /// Reads below this revision are refused.
+    pub scheduled: Revision,
+    /// History below this revision has been removed.
+    pub finished: Revision,
+}
+
+impl File<'_> {
+    /// The fault for a record that cannot be used.
+    pub fn damaged(&self, bucket: &str, key: &[u8], what: impl fmt::Display) -> Fault {
+        let record = match RevisionKey::of_etcd_key(key).filter(|_| bucket == KEY) {
+            Some((at, _)) => format!("revision {}", at.main),
+            None => format!("record \"{}\"", key.escape_ascii()),
+        };
+        let what = format!("bucket {bucket}, {record}: {what}");
+        Fault::Corrupt { file: self.name.clone(), what }
+    }
+
+    /// The fault for a sound file that a member of an open cluster cannot use.
+    pub(super) fn unsuitable(&self, why: &str) -> Fault {
+        Fault::Io { doing: self.loading(), error: why.into() }
+    }
+
+    /// Whether the fault is about the content of a file, so that another attempt would fail, too.
+    #[must_use]
+    pub fn is_refused_by(&self, fault: &Fault) -> bool {
+        match fault {
+            Fault::Io { doing, .. } => *doing == self.loading(),
+            fault => matches!(fault, Fault::Corrupt { .. }),
+        }
+    }
+
+    fn loading(&self) -> String {
+        format!("loading {} beside members of etcd", self.name)
+    }
+
+    /// Parses a record of the bucket `key`.
+    ///
+    /// # Errors
+    ///
+    /// The record is malformed.
+    pub fn stored(&self, key: &[u8], value: Bytes) -> Result<Stored, Fault> {
+        Stored::read(key, value).map_err(|what| self.damaged(KEY, key, what))
+    }
+
+    /// Finds a record in a small bucket, and parses its value.
+    ///
+    /// # Errors
+    ///
+    /// The bucket cannot be read, or `parse` returns `None`.
+    pub fn value<T>(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        parse: impl FnOnce(&[u8]) -> Option<T>,
+    ) -> Result<Option<T>, Fault> {
+        for record in (self.bucket)(bucket)? {
+            let (found, value) = record?;
+            if found == key {
+                let malformed = || self.damaged(bucket, key, "its value is malformed");
+                return parse(&value).map(Some).ok_or_else(malformed);
+            }
+        }
+        Ok(None)
+    }
+
+    /// How far the history is compacted.
+    ///
+    /// # Errors
+    ///
+    /// The file is damaged.
+    pub fn compactions(&self) -> Result<Compactions, Fault> {
+        let read = |name| {
+            let found = self.value(META, name, RevisionKey::of_etcd_key);
+            found.map(|found| found.map_or(Revision(-1), |(at, _)| at.main))
+        };
+        let finished = read(FINISHED)?;
+        Ok(Compactions { scheduled: read(SCHEDULED)?.max(finished), finished })
+    }
+
+    /// The cluster's version; `None` if the file has none, like a saved snapshot of this program.
+    ///
+    /// # Errors
+    ///
+    /// The file is damaged.
+    pub fn cluster_version(&self) -> Result<Option<Version>, Fault> {
+        self.value(CLUSTER, CLUSTER_VERSION, |text| str::from_utf8(text).ok()?.parse().ok())
+    }
+
+    /// The members that the file lists.
+    ///
+    /// # Errors
+    ///
+    /// The file is damaged.
+    pub fn members(&self) -> Result<Members, Fault> {
+        let mut members = Members::default();
+        for record in (self.bucket)(MEMBERS)? {
+            let (key, value) = record?;
+            let member: Member = serde_json::from_slice(&value)
+                .map_err(|error| self.damaged(MEMBERS, &key, error))?;
+            members.current.insert(NodeId(member.id), member);
+        }
+        for record in (self.bucket)(MEMBERS_REMOVED)? {
+            let (key, _) = record?;
+            let malformed = || self.damaged(MEMBERS_REMOVED, &key, "it is not a member's id");
+            members.removed.insert(tables::read_member_key(&key).ok_or_else(malformed)?);
+        }
+        let learners = self.value(META, CONF_STATE, |json| {
+            let state: serde_json::Value = serde_json::from_slice(json).ok()?;
+            let learners = state["learners"].as_array().into_iter().flatten();
+            learners.map(serde_json::Value::as_u64).collect::<Option<Vec<_>>>()
+        })?;
+        Ok(members.with_learners(&learners.unwrap_or_default()))
+    }
+}
+
+/// Replaces the content of `into` with the keys, leases, users, roles, alarms, limits and the v2
+/// store of a file. The new state has no members until [`set_members`] is called. `scratch` must be
+/// empty, and can be removed afterwards.
+///
+/// # Errors
+///
+/// A fault of an engine, or a record of the file that cannot be used.
+pub fn load(file: &File<'_>, scratch: &dyn Backend, into: &dyn Backend) -> Result<(), Fault> {
+    let mut loading = Loading::begin(file, scratch, Purpose::ClosedCluster)?;
+    for record in (file.bucket)(V2)? {
+        let (number, record) = record?;
+        let malformed = || file.damaged(V2, &number, "it is malformed");
+        let (key, value) = split_v2(&record).ok_or_else(malformed)?;
+        loading.group.tables_mut().put(v2store::TABLE, key.to_vec(), value.to_vec());
+        loading.count(record.len())?;
+    }
+    into.replace(&mut loading)?;
+    load_limits(file, into)
+}
+
+/// Adds the limits of a file to an engine that has its keys, and counts the usage of the quotas.
+/// [`load()`] does this, too.
+///
+/// # Errors
+///
+/// A fault of the engine, or limits that cannot be used.
+pub fn load_limits(file: &File<'_>, into: &dyn Backend) -> Result<(), Fault> {
+    let Some(list) = file.value(LIMITS, RECORD_KEY, LimitList::from_record)? else { return Ok(()) };
+    let mut group = Group::new(&Snapshot::open(into.view())?, Heads::new());
+    let mut limits = Limits::default();
+    let quotas = list.quotas.into_iter().map(LimitChange::SetQuota);
+    for change in quotas.chain(list.users.into_iter().map(LimitChange::SetUserLimit)) {
+        if limits.change(change, &mut group)?.is_err() {
+            return Err(file.damaged(LIMITS, RECORD_KEY, "it has too many or too long names"));
+        }
+    }
+    into.write(group.finish().0)
+}
+
+/// The key and the value in a record of the bucket [`V2`].
+fn split_v2(record: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = record.split_first_chunk()?;
+    let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+    rest.split_at_checked(length).filter(|_| (1..=backend::KEY_BYTES_MAX).contains(&length))
+}
+
+/// Sets the members and the applied position of a state that was just [loaded](load).
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn set_members(into: &dyn Backend, members: &Members, applied: Position) -> Result<(), Fault> {
+    let mut overlay = Overlay::new(into.view());
+    members.store(&mut overlay);
+    overlay.put(tables::META, tables::APPLIED, tables::encode_position(applied));
+    overlay.put(tables::CLUSTER, tables::CLUSTER_VERSION, LOADED.to_string().into_bytes());
+    into.write(overlay.into_batch())
+}
+
+/// Raises the revision, and schedules the compaction of all older ones. Returns the new revision,
+/// or `None` if it would be too large.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn bump(backend: &dyn Backend, by: u64) -> Result<Option<Revision>, Fault> {
+    let snapshot = Snapshot::open(backend.view())?;
+    let to = Revision(snapshot.revision().0.saturating_add_unsigned(by));
+    if to > RevisionKey::MAIN_MAX {
+        return Ok(None);
+    }
+    let mut group = Group::new(&snapshot, Heads::new());
+    group.set_compacted(to, snapshot.store().finished);
+    backend.write(group.finish().0)?;
+    Ok(Some(to))
+}
+
+/// The cluster for which a file is loaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// All members load the same data, and begin below [`Level::IMPORTED`].
+    ClosedCluster,
+    /// Other members run etcd, so the state must behave exactly like theirs.
+    OpenCluster,
+}
+
+/// The records of the new engine. The versions come first, and then all tables of the scratch
+/// engine.
+pub(super) struct Loading<'a, 'f> {
+    purpose: Purpose,
+    file: &'a File<'f>,
+    scratch: &'a dyn Backend,
+    group: Group,
+    group_bytes: usize,
+    versions: Bucket<'f>,
+    /// The position of the last version.
+    last: RevisionKey,
+    /// The content of the scratch engine, after the last version.
+    sorted: Option<Export>,
+}
+
+impl<'a, 'f> Loading<'a, 'f> {
+    /// Copies the buckets whose records are those of a table to the scratch engine.
+    pub(super) fn begin(
+        file: &'a File<'f>,
+        scratch: &'a dyn Backend,
+        purpose: Purpose,
+    ) -> Result<Self, Fault> {
+        let mut loading = Self {
+            purpose,
+            file,
+            scratch,
+            group: Group::new(&Snapshot::open(scratch.view())?, Heads::new()),
+            group_bytes: 0,
+            versions: (file.bucket)(KEY)?,
+            last: RevisionKey::default(),
+            sorted: None,
+        };
+        for (name, origin) in BUCKETS {
+            let Origin::Table(table) = origin else { continue };
+            for record in (file.bucket)(name)? {
+                let (key, value) = record?;
+                if purpose == Purpose::OpenCluster && is_first_auth_revision(table, &key, &value) {
+                    continue;
+                }
+                let bytes = key.len() + value.len();
+                loading.group.tables_mut().put(table, key.to_vec(), value.to_vec());
+                loading.count(bytes)?;
+            }
+        }
+        Ok(loading)
+    }
+
+    /// The tables with all records so far.
+    pub(super) fn tables(&self) -> &Overlay {
+        self.group.tables()
+    }
+
+    fn version(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        while let Some((place, value)) = self.versions.next().transpose()? {
+            self.count(value.len())?;
+            let stored = self.file.stored(&place, value)?;
+            if mem::replace(&mut self.last, stored.at) >= stored.at {
+                return Err(self.file.damaged(KEY, &place, "its position is not after the last"));
+            }
+            let is_open = self.purpose == Purpose::OpenCluster;
+            if is_open && stored.record.is_none() {
+                return Err(self.file.unsuitable(BUMPED));
+            }
+            let key = stored.record.as_ref().map(mvcc::Record::key).unwrap_or_default();
+            let Some(inserted) = self.group.insert(&stored)? else { continue };
+            let living = stored.record.filter(|_| !stored.tombstone);
+            let mut lease = living.map_or(LeaseId::NONE, |record| record.meta.lease);
+            if is_open && lease != LeaseId::NONE && !tables::lease_exists(self.tables(), lease)? {
+                lease = LeaseId::NONE;
+            }
+            attach(self.group.tables_mut(), &key, inserted.former_lease, lease);
+            return Ok(Some(inserted.version));
+        }
+        Ok(None)
+    }
+
+    /// Counts a record of this size, and writes the group if it is full.
+    fn count(&mut self, bytes: usize) -> Result<(), Fault> {
+        self.group_bytes += RECORD_OVERHEAD + bytes;
+        if self.group_bytes < BATCH_BYTES { Ok(()) } else { self.write() }
+    }
+
+    fn write(&mut self) -> Result<(), Fault> {
+        let (scratch, store) = (self.scratch, Arc::new(self.group.store().clone()));
+        let empty = || Group::new(&Snapshot::new(scratch.view(), Arc::clone(&store)), Heads::new());
+        scratch.write(mem::replace(&mut self.group, empty()).finish().0)?;
+        // The next group needs a view that contains this batch.
+        (self.group, self.group_bytes) = (empty(), 0);
+        Ok(())
+    }
+}
+
+impl Records for Loading<'_, '_> {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        if let Some(sorted) = &mut self.sorted {
+            return sorted.next();
+        }
+        if let Some(version) = self.version()? {
+            return Ok(Some(version));
+        }
+        let Compactions { scheduled, finished } = self.file.compactions()?;
+        self.group.set_compacted(scheduled, finished);
+        self.write()?;
+        self.sorted.insert(Export::of_view(self.scratch.view())).next()
+    }
+}
+
+/// Compares the keys, leases, users, roles, alarms, limits and the v2 store of a state with those
+/// of a file, record by record. Returns the number of records.
+///
+/// # Errors
+///
+/// A fault of the engine or of the file, or the first record that differs.
+pub fn compare(published: &Published, file: &File<'_>) -> Result<u64, Fault> {
+    let mut count = 0;
+    for (name, origin) in BUCKETS {
+        if matches!(origin, Origin::Computed(_)) {
+            continue;
+        }
+        let differs = |key: &[u8]| file.damaged(name, key, "it differs from its copy");
+        let is_optional = |key: &[u8], value: &[u8]| match origin {
+            Origin::Table(table) => is_first_auth_revision(table, key, value),
+            // The keyspace does not store the empty record of `--bump-revision`.
+            Origin::Versions => value.is_empty(),
+            Origin::Limits | Origin::V2 | Origin::Computed(_) => false,
+        };
+        let mut theirs = (file.bucket)(name)?
+            .filter(|record| !matches!(record, Ok((key, value)) if is_optional(key, value)));
+        origin.each(published, &mut |key, value| {
+            count += 1;
+            if is_optional(key, value) {
+                return Ok(());
+            }
+            match theirs.next().transpose()? {
+                Some(record) if record.0 == key && record.1 == value => Ok(()),
+                _ => Err(differs(key)),
+            }
+        })??;
+        if let Some((key, _)) = theirs.next().transpose()? {
+            return Err(differs(&key));
+        }
+    }
+    Ok(count)
+}

@@ -1,0 +1,480 @@
+//! Answering ranges: selecting, sorting and limiting keys.
+
+use alloc::boxed::Box;
+use alloc::vec::{self, Vec};
+use core::cmp::Ordering;
+use core::ops::ControlFlow;
+
+use backend::{Direction, Fault, Projection};
+use bytes::Bytes;
+use mvcc::{Arena, Counter, Interval, Meta, Reader, Record, ScannedRecord, Walk};
+use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use proto::spliced::{RangeResponse, Records};
+use units::Revision;
+
+use crate::refusal::{Refusal, header};
+
+/// A sorted range with a limit drops the records beyond it when it has twice as many, but not fewer
+/// than these, so that it seldom sorts.
+const UNSORTED_RECORDS_MIN: usize = if cfg!(test) { 8 } else { 1024 };
+
+/// What one attempt to read may take. If that is not enough, the read returns no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Allowance {
+    /// The most keys that a short read visits; `None` for a read that may take long.
+    pub keys: Option<u64>,
+    /// The most bytes of records in memory. One record can exceed them.
+    pub bytes: usize,
+}
+
+impl Allowance {
+    /// An allowance of so many keys and bytes.
+    #[must_use]
+    pub fn new(keys: Option<u64>, bytes: usize) -> Self {
+        Self { keys, bytes }
+    }
+
+    /// Whether a range visits few enough keys. Deleted keys are not counted.
+    pub(crate) fn covers(self, reader: &Reader<'_>, request: &RangeRequest) -> Result<bool, Fault> {
+        let Some(keys_max) = self.keys else { return Ok(true) };
+        Ok(Query::new(request).visited_keys(reader, keys_max)? <= keys_max)
+    }
+}
+
+/// Answers a range from one state of the keyspace. The answer contains the records as they are
+/// stored.
+pub(crate) fn range(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+) -> Result<Result<RangeResponse, Refusal>, Fault> {
+    Ok(beginning(reader, request, usize::MAX)?.map(|(response, _)| response))
+}
+
+/// Like [`range`] at a resolved revision. Returns `None` if the range needs more than about
+/// `bytes_max` bytes of memory.
+pub(crate) fn range_within(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    at: Revision,
+    bytes_max: usize,
+) -> Result<Option<RangeResponse>, Fault> {
+    let query = Query { sorted_bytes_max: bytes_max, ..Query::new(request) };
+    let answer = query.answer(reader, at, bytes_max)?;
+    Ok(answer.and_then(|(response, rest)| rest.is_none().then_some(response)))
+}
+
+/// Like [`range`]. Returns `None` if the range needs more than the allowance.
+pub(crate) fn whole(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    allowance: Allowance,
+) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
+    let at = match reader.resolve(Revision(request.revision)) {
+        Ok(at) => at,
+        Err(refused) => return Ok(Err(refused.into())),
+    };
+    if !allowance.covers(reader, request)? {
+        return Ok(Ok(None));
+    }
+    let answer = Query::within(request, allowance).answer(reader, at, allowance.bytes)?;
+    Ok(Ok(answer.and_then(|(response, rest)| rest.is_none().then_some(response))))
+}
+
+/// The request for the records that an answer lacks because of its size.
+pub(crate) type Rest = Option<Box<RangeRequest>>;
+
+/// Like [`range`], but collects no further records in the order of keys once they have `bytes_max`
+/// bytes. `more` is unknown if there is a rest.
+pub(crate) fn beginning(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    bytes_max: usize,
+) -> Result<Result<(RangeResponse, Rest), Refusal>, Fault> {
+    let at = match reader.resolve(Revision(request.revision)) {
+        Ok(at) => at,
+        Err(refused) => return Ok(Err(refused.into())),
+    };
+    Ok(Ok(Query::new(request).answer(reader, at, bytes_max)?.expect("sorting has no limit")))
+}
+
+/// The result of a range that is sorted by another field than the key. It is read as a whole.
+#[derive(Debug)]
+pub(crate) struct Sorted {
+    /// The records, as they are sent.
+    pub(crate) records: vec::IntoIter<Bytes>,
+    /// Whether the limit left out records.
+    pub(crate) more: bool,
+    /// The number of keys in the range.
+    pub(crate) count: u64,
+}
+
+/// Reads a range that is sorted by another field than the key. Returns `None` if that needs more
+/// than the allowance.
+pub(crate) fn sorted(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    allowance: Allowance,
+) -> Result<Result<Option<Sorted>, Refusal>, Fault> {
+    let at = match reader.resolve(Revision(request.revision)) {
+        Ok(at) => at,
+        Err(refused) => return Ok(Err(refused.into())),
+    };
+    if !allowance.covers(reader, request)? {
+        return Ok(Ok(None));
+    }
+    let query = Query::within(request, allowance);
+    let by = query.target.unwrap_or(SortTarget::Key);
+    let Some((records, more, seen)) = query.sorted(reader, at, by)? else { return Ok(Ok(None)) };
+    let count = seen.map_or_else(|| reader.count(&query.keys, at), Ok)?;
+    let records = records.iter().map(|record| query.shown(record)).collect::<Vec<_>>().into_iter();
+    Ok(Ok(Some(Sorted { records, more, count })))
+}
+
+/// A parsed range request.
+pub(crate) struct Query<'a> {
+    request: &'a RangeRequest,
+    keys: Interval,
+    /// The maximum number of records.
+    limit: usize,
+    order: Direction,
+    /// The field to sort by; `None` for the key.
+    target: Option<SortTarget>,
+    /// Whether the result consists of the first records of the scan, so that the scan can stop at
+    /// the limit.
+    first_are_wanted: bool,
+    projection: Projection,
+    /// The most memory for records that are sorted by another field than the key.
+    sorted_bytes_max: usize,
+    /// The most bytes of such records that are read, including those that the limit drops.
+    scanned_bytes_max: usize,
+}
+
+/// Sorted records, whether the limit left out some, and the number of keys in the interval if all
+/// of them were read.
+type SortedRecords = (Vec<Record>, bool, Option<u64>);
+
+/// The result of a query.
+#[derive(Default)]
+pub(crate) struct Page<'a> {
+    pub(crate) kvs: Records,
+    pub(crate) rest: Rest,
+    /// Whether the limit left out records.
+    more: bool,
+    /// The number of keys in the interval, if the scan has read all of them.
+    seen: Option<u64>,
+    /// The counter of the keys that the scan has read, from which the others can be counted.
+    counter: Option<Counter<'a>>,
+}
+
+impl<'a> Query<'a> {
+    /// Unknown numbers for order and target mean the default, as in etcd once its checks have
+    /// passed.
+    pub(crate) fn new(request: &'a RangeRequest) -> Self {
+        let order = SortOrder::try_from(request.sort_order).unwrap_or(SortOrder::None);
+        let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
+        let by_key = target == SortTarget::Key;
+        let descending = order == SortOrder::Descend;
+        // An order by value needs the values even if they are not sent.
+        let whole = !request.keys_only || target == SortTarget::Value;
+        Self {
+            request,
+            keys: Interval::new(request.key.clone(), request.range_end.clone()),
+            limit: usize::try_from(request.limit)
+                .ok()
+                .filter(|limit| *limit > 0)
+                .unwrap_or(usize::MAX),
+            order: if descending { Direction::Descending } else { Direction::Ascending },
+            target: (!by_key).then_some(target),
+            // An unexpected rule of etcd: with another target but no order, only the first records
+            // by key are sorted.
+            first_are_wanted: by_key || order == SortOrder::None && !has_filters(request),
+            projection: if whole { Projection::Records } else { Projection::Keys },
+            sorted_bytes_max: usize::MAX,
+            scanned_bytes_max: usize::MAX,
+        }
+    }
+
+    fn within(request: &'a RangeRequest, allowance: Allowance) -> Self {
+        let scanned_bytes_max = allowance.keys.map_or(usize::MAX, |_| allowance.bytes);
+        Self { sorted_bytes_max: allowance.bytes, scanned_bytes_max, ..Self::new(request) }
+    }
+
+    /// About how many keys the query visits. They are counted only if the request does not show
+    /// that they are at most `few`.
+    pub(crate) fn visited_keys(&self, reader: &Reader<'_>, few: u64) -> Result<u64, Fault> {
+        if self.keys.as_single().is_some() || self.request.count_only && self.request.revision <= 0
+        {
+            return Ok(1);
+        }
+        let limit = self.limit as u64;
+        // The answer also counts all keys.
+        let at = self.request.revision;
+        let counts_quickly = at <= 0 || reader.counts_quickly(Revision(at));
+        if self.first_are_wanted && !has_filters(self.request) && limit <= few && counts_quickly {
+            return Ok(limit);
+        }
+        reader.count(&self.keys, reader.newest())
+    }
+
+    /// See [`beginning`].
+    /// Returns `None` if there are too many records to sort.
+    fn answer(
+        &self,
+        reader: &Reader<'_>,
+        at: Revision,
+        bytes_max: usize,
+    ) -> Result<Option<(RangeResponse, Rest)>, Fault> {
+        let mut response =
+            RangeResponse { header: header(reader.newest()), ..RangeResponse::default() };
+        if self.request.count_only {
+            response.count = wire(reader.count(&self.keys, at)?);
+            return Ok(Some((response, None)));
+        }
+        let Some(page) = self.read(reader, at, bytes_max)? else { return Ok(None) };
+        response.count = wire(match (page.seen, &page.counter) {
+            (Some(seen), _) => seen,
+            (None, Some(counter)) => reader.count_on(&self.keys, counter)?,
+            (None, None) => reader.count(&self.keys, at)?,
+        });
+        (response.kvs, response.more) = (page.kvs, page.more);
+        Ok(Some((response, page.rest)))
+    }
+
+    /// Returns `None` if there are too many records to sort.
+    fn read<'r>(
+        &self,
+        reader: &'r Reader<'_>,
+        at: Revision,
+        bytes_max: usize,
+    ) -> Result<Option<Page<'r>>, Fault> {
+        if let Some(key) = self.keys.as_single() {
+            return Ok(Some(self.single(reader.get(key, at)?)));
+        }
+        let Some(target) = self.target else {
+            return self.in_order(reader, at, bytes_max).map(Some);
+        };
+        Ok(self.sorted(reader, at, target)?.map(|(records, more, seen)| Page {
+            kvs: self.all_shown(&records),
+            more,
+            seen,
+            ..Page::default()
+        }))
+    }
+
+    fn single(&self, record: Option<Record>) -> Page<'static> {
+        let seen = Some(u64::from(record.is_some()));
+        let wanted = record.filter(|record| self.wants(&record.meta));
+        Page { kvs: self.all_shown(wanted.as_slice()), seen, ..Page::default() }
+    }
+
+    /// Reads in the order of keys, which is the engine's order.
+    pub(crate) fn in_order<'r>(
+        &self,
+        reader: &'r Reader<'_>,
+        at: Revision,
+        bytes_max: usize,
+    ) -> Result<Page<'r>, Fault> {
+        let mut page = Page::default();
+        let mut seen = 0;
+        // A counter saves work only if a limit can end the scan. It needs the keys in ascending
+        // order.
+        let pages = self.limit < usize::MAX && self.order == Direction::Ascending;
+        let mut counter = if pages { reader.counter(&self.keys, at) } else { None };
+        let walk = Walk { order: self.order, projection: self.projection, ahead: self.ahead() };
+        reader.scan(&self.keys, at, walk, &mut |found| {
+            if let Some(counter) = &mut counter {
+                counter.meet(found.key());
+            }
+            if self.wants(&found.meta) {
+                if page.kvs.len() == self.limit {
+                    page.more = true;
+                    return ControlFlow::Break(());
+                }
+                if page.kvs.encoded_len() >= bytes_max {
+                    page.rest = Some(self.rest(found.key(), page.kvs.len(), at));
+                    return ControlFlow::Break(());
+                }
+                self.keep(&found, &mut page.kvs);
+            }
+            // The count includes the keys that the filters leave out, as in etcd.
+            seen += 1;
+            ControlFlow::Continue(())
+        })?;
+        page.seen = (!page.more && page.rest.is_none()).then_some(seen);
+        page.counter = counter;
+        Ok(page)
+    }
+
+    /// The request for the records from this key on, after `taken` others.
+    fn rest(&self, key: &[u8], taken: usize, at: Revision) -> Box<RangeRequest> {
+        let mut rest = Box::new(RangeRequest { revision: at.0, ..self.request.clone() });
+        match self.order {
+            Direction::Ascending => rest.key = Bytes::copy_from_slice(key),
+            Direction::Descending => rest.range_end = [key, &[0]].concat().into(),
+        }
+        if rest.limit > 0 {
+            rest.limit -= wire(taken as u64);
+        }
+        rest
+    }
+
+    /// Finds the result of [`in_order`](Self::in_order) without reading values. Returns the number
+    /// of records, the length of their encoding, and whether the limit leaves out some.
+    pub(crate) fn measure(
+        &self,
+        reader: &Reader<'_>,
+        at: Revision,
+    ) -> Result<(usize, usize, bool), Fault> {
+        let (mut records, mut bytes, mut more) = (0, 0, Ok(false));
+        let length = |found: &ScannedRecord<'_>| match found.whole_length() {
+            _ if self.request.keys_only => Ok(found.key_only().len()),
+            Some(length) => Ok(length),
+            None => Ok(reader.get(found.key(), at)?.map_or(0, |record| record.bytes.len())),
+        };
+        let walk = Walk { order: self.order, projection: Projection::Keys, ahead: self.ahead() };
+        reader.scan(&self.keys, at, walk, &mut |found| {
+            if !self.wants(&found.meta) {
+                return ControlFlow::Continue(());
+            }
+            match length(&found) {
+                Ok(length) if records < self.limit => {
+                    (records, bytes) = (records + 1, bytes + Records::encoded_len_of(length));
+                    ControlFlow::Continue(())
+                }
+                beyond => {
+                    more = beyond.map(|_| true);
+                    ControlFlow::Break(())
+                }
+            }
+        })?;
+        more.map(|more| (records, bytes, more))
+    }
+
+    /// Reads the records, sorts them by another field, and applies the limit. Returns `None` if
+    /// that needs too much memory.
+    fn sorted(
+        &self,
+        reader: &Reader<'_>,
+        at: Revision,
+        by: SortTarget,
+    ) -> Result<Option<SortedRecords>, Fault> {
+        let sort = |records: &mut Vec<Record>| {
+            records.sort_by(|one, other| {
+                let order = compare(by, one, other);
+                if self.order == Direction::Descending { order.reverse() } else { order }
+            });
+        };
+        let memory = |record: &Record| size_of::<Record>() + record.bytes.len();
+        let mut arena = Arena::new();
+        let mut records: Vec<Record> = Vec::new();
+        let (mut seen, mut bytes, mut cut, mut fits) = (0, 0, false, true);
+        let (mut scanned, many) = (0, self.ahead().saturating_mul(2).max(UNSORTED_RECORDS_MIN));
+        let ahead = if self.first_are_wanted { self.ahead() } else { usize::MAX };
+        let walk = Walk { order: Direction::Ascending, projection: self.projection, ahead };
+        reader.scan(&self.keys, at, walk, &mut |found| {
+            seen += 1;
+            if self.wants(&found.meta) {
+                let record = found.record(&mut arena);
+                bytes += memory(&record);
+                scanned += memory(&record);
+                records.push(record);
+            }
+            let is_full = bytes > self.sorted_bytes_max;
+            if scanned > self.scanned_bytes_max || is_full && records.len() <= self.ahead() {
+                fits = false;
+            } else if is_full || records.len() >= many {
+                // Records beyond the limit cannot be part of the answer. If the memory is full, the
+                // scan continues only if dropping them frees half of it, so that it seldom sorts.
+                sort(&mut records);
+                records.truncate(self.ahead());
+                bytes = records.iter().map(memory).sum();
+                fits = !is_full || bytes <= self.sorted_bytes_max / 2;
+                // A record would otherwise keep the dropped ones of its page in memory.
+                records.iter_mut().for_each(|record| record.bytes = arena.keep(&record.bytes));
+            }
+            cut = self.first_are_wanted && records.len() > self.limit;
+            if cut || !fits { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        if !fits {
+            return Ok(None);
+        }
+        sort(&mut records);
+        let more = records.len() > self.limit;
+        records.truncate(self.limit);
+        Ok(Some((records, more, (!cut).then_some(seen))))
+    }
+
+    fn wants(&self, meta: &Meta) -> bool {
+        let within = |revision: Revision, min: i64, max: i64| {
+            // A bound of 0 means no bound. The lower one needs no check for that, because no
+            // revision is negative.
+            revision.0 >= min && (max == 0 || revision.0 <= max)
+        };
+        let request = self.request;
+        within(meta.modified, request.min_mod_revision, request.max_mod_revision)
+            && within(meta.create, request.min_create_revision, request.max_create_revision)
+    }
+
+    /// The number of records to read if no filter leaves any out. One record above the limit shows
+    /// whether there are more.
+    fn ahead(&self) -> usize {
+        self.limit.saturating_add(1)
+    }
+
+    /// Adds the record to the answer, in the form in which it is sent.
+    fn keep(&self, found: &ScannedRecord<'_>, kvs: &mut Records) {
+        if self.request.keys_only {
+            kvs.push(found.key_only());
+        } else if let Some(shared) = found.shared() {
+            kvs.push_shared(shared.clone());
+        } else {
+            kvs.push(found.bytes());
+        }
+    }
+
+    fn all_shown(&self, records: &[Record]) -> Records {
+        let mut kvs = Records::default();
+        for record in records {
+            kvs.push_shared(self.shown(record));
+        }
+        kvs
+    }
+
+    /// The bytes of a record that are sent. A request for keys only gets no lease either, except in
+    /// an order by value, for which etcd reads the whole record.
+    fn shown(&self, record: &Record) -> Bytes {
+        match (self.request.keys_only, self.projection) {
+            (false, _) => record.bytes.clone(),
+            (true, Projection::Keys) => record.key_only(),
+            (true, Projection::Records) => record.without_value(),
+        }
+    }
+}
+
+pub(crate) fn has_filters(request: &RangeRequest) -> bool {
+    [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ]
+    .iter()
+    .any(|bound| *bound != 0)
+}
+
+fn compare(by: SortTarget, one: &Record, other: &Record) -> Ordering {
+    match by {
+        SortTarget::Create => one.meta.create.cmp(&other.meta.create),
+        SortTarget::Key => one.key().cmp(&other.key()),
+        SortTarget::Mod => one.meta.modified.cmp(&other.meta.modified),
+        SortTarget::Value => one.value().cmp(&other.value()),
+        SortTarget::Version => one.meta.version.cmp(&other.meta.version),
+    }
+}
+
+/// Converts a count to the type of the response.
+pub(crate) fn wire(count: u64) -> i64 {
+    i64::try_from(count).expect("a count fits into 63 bits")
+}

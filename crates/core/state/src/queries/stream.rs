@@ -1,0 +1,209 @@
+//! Answering a range in chunks, so that a large one does not have to fit into memory.
+
+use core::mem;
+
+use backend::Fault;
+use bytes::Bytes;
+use mvcc::Reader;
+use prost::Message;
+use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use proto::spliced::RangeResponse;
+use units::Revision;
+
+use crate::published::Published;
+use crate::queries::range::{Allowance, Sorted, beginning, has_filters, range, sorted, wire};
+use crate::refusal::{Refusal, header};
+
+/// Keys in the first chunk, as in etcd. Later chunks are adapted to the size of the records.
+const FIRST_KEYS: usize = 10;
+
+/// A range that is answered in chunks, all at one revision. Merged, they equal the answer to a
+/// plain range request.
+#[derive(Debug)]
+pub struct RangeStream {
+    /// The request for the keys that are not read yet.
+    request: RangeRequest,
+    /// Keys in the next chunk.
+    chunk_keys: usize,
+    /// The approximate size of a chunk in bytes.
+    chunk_bytes: usize,
+    /// The store's revision at the first chunk.
+    began: Option<Revision>,
+    /// The remaining records of a range with a sort target, which is read as a whole at the first
+    /// chunk.
+    sorted: Option<Sorted>,
+    sent: u64,
+    ended: bool,
+}
+
+/// Why a range cannot be answered in chunks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamRefusal {
+    /// The request filters by revisions.
+    Filters,
+    /// The request has another order than ascending by key.
+    Order,
+}
+
+impl RangeStream {
+    /// Creates a stream for a range that has passed [`check::range`](crate::check::range).
+    /// `chunk_bytes` is the approximate size of chunks; use etcd's limit for requests.
+    ///
+    /// # Errors
+    ///
+    /// A [`StreamRefusal`].
+    pub fn new(request: RangeRequest, chunk_bytes: usize) -> Result<Self, StreamRefusal> {
+        let by_key = request.sort_target == i32::from(SortTarget::Key)
+            && request.sort_order == i32::from(SortOrder::Ascend);
+        if request.sort_order != i32::from(SortOrder::None) && !by_key {
+            return Err(StreamRefusal::Order);
+        }
+        if has_filters(&request) {
+            return Err(StreamRefusal::Filters);
+        }
+        let request = RangeRequest { sort_order: i32::from(SortOrder::None), ..request };
+        let (chunk_keys, began, sorted) = (FIRST_KEYS, None, None);
+        Ok(Self { request, chunk_keys, chunk_bytes, began, sorted, sent: 0, ended: false })
+    }
+
+    /// A copy of a new stream with a sort target, which has read and sorted its records. Returns
+    /// `None` if that needs more than the allowance.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is a revision that cannot be read.
+    pub fn sorted_within(
+        &self,
+        published: &Published,
+        allowance: Allowance,
+    ) -> Result<Result<Option<Self>, Refusal>, Fault> {
+        let (reader, request) = (published.snapshot.reader(), self.request.clone());
+        let (all, began) = (sorted(&reader, &request, allowance)?, Some(reader.newest()));
+        Ok(all.map(|all| all.map(|all| Self { request, began, sorted: Some(all), ..*self })))
+    }
+
+    /// The memory of the records that are sorted and not sent.
+    #[must_use]
+    pub fn sorted_bytes(&self) -> usize {
+        let records = self.sorted.iter().flat_map(|sorted| sorted.records.as_slice());
+        records.map(|record| size_of::<Bytes>() + record.len()).sum()
+    }
+
+    /// The next chunk, read from the state that is published at the time of the call; `None` after
+    /// the last one. Only the last chunk has a header, a count and `more`.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine. The inner error is a revision that cannot be read, possibly because
+    /// it was compacted after the first chunk.
+    pub fn next(
+        &mut self,
+        published: &Published,
+    ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
+        self.next_within(published, usize::MAX)
+    }
+
+    /// Like [`next`](Self::next), but the chunk gets no further record once it has `bytes_max`
+    /// bytes.
+    ///
+    /// # Errors
+    ///
+    /// Like [`next`](Self::next).
+    pub fn next_within(
+        &mut self,
+        published: &Published,
+        bytes_max: usize,
+    ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
+        let bytes_max = bytes_max.max(1);
+        // Each call ends the stream, unless `resize` is called because more chunks follow.
+        if mem::replace(&mut self.ended, true) {
+            return Ok(Ok(None));
+        }
+        let reader = published.snapshot.reader();
+        if self.request.count_only {
+            return Ok(range(&reader, &self.request)?.map(Some));
+        }
+        let began = *self.began.get_or_insert_with(|| reader.newest());
+        if self.request.sort_target != i32::from(SortTarget::Key) {
+            return self.next_sorted(&reader, began, bytes_max);
+        }
+        // Each chunk is read from the newest state, but all of them must show the same revision.
+        if self.request.revision <= 0 {
+            self.request.revision = began.0;
+        }
+        let limit = usize::try_from(self.request.limit).ok().filter(|limit| *limit > 0);
+        let keys = limit.map_or(self.chunk_keys, |limit| limit.min(self.chunk_keys));
+        let asked = RangeRequest { limit: wire(keys as u64), ..self.request.clone() };
+        let mut chunk = match beginning(&reader, &asked, bytes_max)? {
+            Ok((chunk, rest)) => RangeResponse { more: chunk.more || rest.is_some(), ..chunk },
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        // The request starts after the keys that were sent, so its count does not include them.
+        let (sent, rest) = (self.sent, chunk.count);
+        self.sent += chunk.kvs.len() as u64;
+        let full = limit.is_some_and(|limit| chunk.kvs.len() == limit);
+        // A full answer must end here, because a limit of 0 for the rest would mean no limit.
+        if full || !chunk.more {
+            chunk.header = header(began);
+            chunk.count = wire(sent) + rest;
+            return Ok(Ok(Some(chunk)));
+        }
+        self.go_on(&chunk, limit);
+        Ok(Ok(Some(RangeResponse { kvs: chunk.kvs, ..RangeResponse::default() })))
+    }
+
+    /// The next chunk of a range that is sorted by another field than the key.
+    fn next_sorted(
+        &mut self,
+        reader: &Reader<'_>,
+        began: Revision,
+        bytes_max: usize,
+    ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
+        let mut rest = match self.sorted.take() {
+            Some(rest) => rest,
+            None => match sorted(reader, &self.request, Allowance::new(None, usize::MAX))? {
+                Ok(all) => all.expect("sorting has no limit"),
+                Err(refusal) => return Ok(Err(refusal)),
+            },
+        };
+        let mut chunk = RangeResponse::default();
+        for record in rest.records.by_ref().take(self.chunk_keys) {
+            chunk.kvs.push_shared(record);
+            if chunk.kvs.encoded_len() >= bytes_max {
+                break;
+            }
+        }
+        if rest.records.len() == 0 {
+            chunk.header = header(began);
+            (chunk.count, chunk.more) = (wire(rest.count), rest.more);
+        } else {
+            self.sorted = Some(rest);
+            self.resize(&chunk);
+        }
+        Ok(Ok(Some(chunk)))
+    }
+
+    /// Lets the request continue after the last key of this chunk.
+    fn go_on(&mut self, chunk: &RangeResponse, limit: Option<usize>) {
+        let last = chunk.kvs.last().expect("a chunk that is not the last has keys");
+        let last = mvcc::Record::read(Bytes::copy_from_slice(last)).expect("a record is valid");
+        // The lowest key above the last one.
+        self.request.key = Bytes::from([&last.key()[..], &[0]].concat());
+        if let Some(limit) = limit {
+            self.request.limit = wire((limit - chunk.kvs.len()) as u64);
+        }
+        self.resize(chunk);
+    }
+
+    /// Adapts the number of keys in a chunk to the size of the last one. More chunks follow.
+    fn resize(&mut self, chunk: &RangeResponse) {
+        let bytes = chunk.encoded_len();
+        if bytes < self.chunk_bytes / 2 && chunk.kvs.len() == self.chunk_keys {
+            self.chunk_keys *= 2;
+        } else if bytes > self.chunk_bytes * 2 {
+            self.chunk_keys = (self.chunk_keys / 2).max(1);
+        }
+        self.ended = false;
+    }
+}

@@ -1,0 +1,56 @@
+//! Downgrades: the version to which an operator wants to lower the cluster.
+//!
+//! A downgrade lowers the cluster's version of etcd. It does not lower the command level.
+
+use alloc::string::{String, ToString};
+
+use backend::{Fault, View};
+use mvcc::Overlay;
+use proto::membershippb::DowngradeInfoSetRequest;
+use serde::{Deserialize, Serialize};
+
+use crate::Command;
+use crate::level::Version;
+use crate::refusal::Refusal;
+use crate::tables::{CLUSTER, DOWNGRADE, damaged};
+
+/// The command that enables a downgrade to this version. `None` cancels the downgrade.
+#[must_use]
+pub fn downgrade_to(target: Option<Version>) -> Command {
+    let ver = target.map(|target| target.to_string()).unwrap_or_default();
+    let request = DowngradeInfoSetRequest { enabled: target.is_some(), ver };
+    Command { downgrade_info_set: Some(request), ..Command::default() }
+}
+
+/// The record, with etcd's JSON.
+#[derive(Deserialize, Serialize)]
+struct Stored {
+    #[serde(rename = "target-version")]
+    target: String,
+    enabled: bool,
+}
+
+impl Stored {
+    fn target(&self) -> Result<Option<Version>, ()> {
+        self.enabled.then(|| self.target.parse()).transpose()
+    }
+}
+
+/// Reads the target of the downgrade that is enabled.
+pub(crate) fn open(view: &dyn View) -> Result<Option<Version>, Fault> {
+    let Some(json) = view.get(CLUSTER, DOWNGRADE)? else { return Ok(None) };
+    let stored = serde_json::from_slice::<Stored>(&json).ok();
+    let target = stored.and_then(|stored| stored.target().ok());
+    target.ok_or_else(|| damaged(CLUSTER, "the downgrade cannot be read"))
+}
+
+/// Enables or cancels a downgrade. Returns its target.
+pub(crate) fn apply(
+    request: &DowngradeInfoSetRequest,
+    tables: &mut Overlay,
+) -> Result<Option<Version>, Refusal> {
+    let stored = Stored { target: request.ver.clone(), enabled: request.enabled };
+    let target = stored.target().map_err(|()| Refusal::Unsupported)?;
+    tables.put(CLUSTER, DOWNGRADE, serde_json::to_vec(&stored).expect("it is plain data"));
+    Ok(target)
+}

@@ -1,0 +1,415 @@
+//! Limits for tenants: the quotas of prefixes with their usage, and the limits of users.
+//!
+//! The usage of a prefix is counted once, when it gets its quota: see the module `counting`. From
+//! then on, each change of a key below it writes the new usage to the same batch. A key counts for
+//! every prefix that it has.
+//!
+//! A write is refused if it raises a number of a prefix, and that number is then above its limit. A
+//! transaction counts by its net effect. The limits of users are only stored here: each member
+//! enforces them for its own clients.
+
+mod counting;
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::iter::successors;
+use core::ops::{Bound, ControlFlow};
+
+use backend::{Direction, Fault, Projection, View};
+use bytes::Bytes;
+use mvcc::{Group, Interval, Overlay, Reader, Usage, Walk};
+use prost::Message;
+use proto::etcdserverpb::PutRequest;
+use proto::limits::{LIMITS_MAX, LimitChange, LimitList, PrefixQuota, UserLimit};
+use proto::prefix_end;
+
+use crate::tables::{CLUSTER, QUOTA, USER_LIMIT, damaged, each};
+
+/// Records that a count reads ahead. It reads all of them, so this only bounds its memory.
+const COUNTED_AHEAD: usize = 256;
+
+/// The quotas of prefixes, and the limits of users.
+#[derive(Clone, Debug, Default)]
+pub struct Limits {
+    /// Sorted by prefix. A group that changes keys copies only `used`.
+    rules: Arc<Vec<Rule>>,
+    /// The usage for each of `rules`.
+    used: Vec<Used>,
+    users: Arc<BTreeMap<String, UserLimit>>,
+}
+
+/// Why the limits cannot be changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChangeError {
+    /// The limit to delete does not exist.
+    Missing,
+    /// The name is too long, or there would be too many limits.
+    OutOfBounds,
+}
+
+/// A change of keys that is checked against the quotas.
+pub(crate) enum KeyChange<'a> {
+    Put(&'a PutRequest),
+    Delete(Interval),
+}
+
+/// A quota without its usage.
+#[derive(Clone, Debug)]
+struct Rule {
+    prefix: Bytes,
+    bytes_max: Option<u64>,
+    keys_max: Option<u64>,
+    /// The position of the rule with the longest prefix of this prefix.
+    parent: Option<usize>,
+}
+
+/// A number of live keys, and the total length of these keys and their values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Used {
+    keys: u64,
+    bytes: u64,
+}
+
+impl Limits {
+    /// All limits, with the usage of the quotas.
+    #[must_use]
+    pub fn list(&self) -> LimitList {
+        let mut list = LimitList::default();
+        list.quotas = self.quotas();
+        list.users = self.users.values().cloned().collect();
+        list
+    }
+
+    /// Whether there is no limit.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        !self.has_quotas() && !self.has_user_limits()
+    }
+
+    /// Whether a prefix has a quota.
+    #[must_use]
+    pub fn has_quotas(&self) -> bool {
+        !self.used.is_empty()
+    }
+
+    /// Whether a user has limits.
+    #[must_use]
+    pub fn has_user_limits(&self) -> bool {
+        !self.users.is_empty()
+    }
+
+    /// The limits of a user.
+    #[must_use]
+    pub fn user(&self, name: &str) -> Option<&UserLimit> {
+        self.users.get(name)
+    }
+
+    /// The newest usage of an interval, if that consists of the keys of a prefix with a quota.
+    #[must_use]
+    pub fn usage(&self, interval: &Interval) -> Option<Usage> {
+        // Requests name all keys by the lowest one, because their key cannot be empty.
+        let is_all = *interval == Interval::all().from(Bytes::from_static(&[0]));
+        let prefix = if is_all { Bytes::new() } else { interval.start().clone() };
+        let Used { keys, bytes } = self.used[self.find(&prefix).ok()?];
+        let usage = Usage { keys, bytes, estimated: false };
+        (is_all || *interval == keys_of(&prefix)).then_some(usage)
+    }
+
+    /// Why etcd cannot continue with this state, as a sentence for the operator.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<&'static str> {
+        (!self.is_empty()).then_some(
+            "the cluster has quotas or limits of users, and etcd does not enforce them: remove \
+             them with `etcdctl quota delete` and `etcdctl limit delete`",
+        )
+    }
+
+    pub(crate) fn open(view: &dyn View) -> Result<Self, Fault> {
+        let (mut quotas, mut users) = (Vec::new(), BTreeMap::new());
+        let malformed = |_: prost::DecodeError| damaged(CLUSTER, "a limit is malformed");
+        each(view, CLUSTER, &mut |key, value| {
+            if key.starts_with(QUOTA) {
+                quotas.push(PrefixQuota::decode(value).map_err(malformed)?);
+            } else if key.starts_with(USER_LIMIT) {
+                let limit = UserLimit::decode(value).map_err(malformed)?;
+                users.insert(limit.user.clone(), limit);
+            }
+            Ok(())
+        })?;
+        let mut limits = Self { users: Arc::new(users), ..Self::default() };
+        limits.set_quotas(quotas);
+        Ok(limits)
+    }
+
+    /// Makes a change, and adds it to the group's batch.
+    pub(crate) fn change(
+        &mut self,
+        change: LimitChange,
+        group: &mut Group,
+    ) -> Result<Result<(), ChangeError>, Fault> {
+        if !change.is_valid() {
+            return Ok(Err(ChangeError::OutOfBounds));
+        }
+        Ok(match change {
+            LimitChange::SetQuota(quota) => self.set_quota(quota, group)?,
+            LimitChange::DeleteQuota(prefix) => self.delete_quota(&prefix, group.tables_mut()),
+            LimitChange::SetUserLimit(limit) => self.set_user(limit, group.tables_mut()),
+            LimitChange::DeleteUserLimit(user) => self.delete_user(&user, group.tables_mut()),
+            _ => Err(ChangeError::OutOfBounds),
+        })
+    }
+
+    /// Whether the key counts for a quota.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        self.has_quotas() && covering(&self.rules, key).next().is_some()
+    }
+
+    /// Counts the change of a key, and adds the new usage to the batch.
+    pub(crate) fn count(&mut self, key: &[u8], before: Used, after: Used, tables: &mut Overlay) {
+        for at in covering(&self.rules, key) {
+            self.used[at] = self.used[at].plus(after).minus(before);
+            store_quota(&self.rules[at].with(self.used[at]), tables);
+        }
+    }
+
+    /// The quota that these changes would exceed, with the usage that it would have. Of nested
+    /// quotas, this is the one with the longest prefix.
+    pub(crate) fn exceeded_by(
+        &self,
+        reader: &Reader<'_>,
+        changes: &[KeyChange<'_>],
+    ) -> Result<Option<PrefixQuota>, Fault> {
+        let NetEffect { puts, deletes } = self.net_effect(reader, changes)?;
+        let deletes = merged(deletes);
+        let mut sums = BTreeMap::new();
+        for (key, (before, after)) in &puts {
+            for at in covering(&self.rules, key) {
+                let sum = sums.entry(at).or_insert(self.used[at]);
+                *sum = sum.plus(*after).minus(*before);
+            }
+        }
+        for (at, mut after) in sums.into_iter().rev() {
+            let (rule, before) = (&self.rules[at], self.used[at]);
+            // Deletions only lower the usage, so their keys are read only while it is too high.
+            for keys in &deletes {
+                let start = keys.start().max(&rule.prefix);
+                if rule.allows(before, after) || !keys.contains(start) {
+                    continue;
+                }
+                scan(reader, &keys.from(start.clone()), &mut |key, used| {
+                    if !key.starts_with(&rule.prefix) || rule.allows(before, after) {
+                        return ControlFlow::Break(());
+                    }
+                    if !puts.contains_key(key) {
+                        after = after.minus(used);
+                    }
+                    ControlFlow::Continue(())
+                })?;
+            }
+            if !rule.allows(before, after) {
+                return Ok(Some(rule.with(after)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Follows the keys that are put through all changes, without making them.
+    fn net_effect<'a>(
+        &self,
+        reader: &Reader<'_>,
+        changes: &'a [KeyChange<'_>],
+    ) -> Result<NetEffect<'a>, Fault> {
+        let mut effect = NetEffect::default();
+        for change in changes {
+            match change {
+                KeyChange::Put(put) if self.covers(&put.key) => {
+                    let key = &put.key[..];
+                    let (before, current) = match effect.puts.get(key) {
+                        Some(known) => *known,
+                        None => {
+                            let stored = Used::stored(reader, key)?;
+                            let is_gone = effect.deletes.iter().any(|keys| keys.contains(key));
+                            (stored, if is_gone { Used::default() } else { stored })
+                        }
+                    };
+                    let after = match (put.ignore_value, current.keys) {
+                        (false, _) => Used::of(key, &put.value),
+                        (true, 0) => Used::of(key, &[]),
+                        (true, _) => current,
+                    };
+                    effect.puts.insert(key, (before, after));
+                }
+                KeyChange::Put(_) => {}
+                KeyChange::Delete(keys) => {
+                    let deleted = effect.puts.iter_mut().filter(|(key, _)| keys.contains(key));
+                    deleted.for_each(|(_, (_, after))| *after = Used::default());
+                    effect.deletes.push(keys);
+                }
+            }
+        }
+        Ok(effect)
+    }
+
+    fn set_quota(
+        &mut self,
+        mut quota: PrefixQuota,
+        group: &mut Group,
+    ) -> Result<Result<(), ChangeError>, Fault> {
+        let mut quotas = self.quotas();
+        let (at, used) = match self.find(&quota.prefix) {
+            Ok(at) => {
+                quotas.remove(at);
+                (at, self.used[at])
+            }
+            Err(_) if quotas.len() >= LIMITS_MAX => return Ok(Err(ChangeError::OutOfBounds)),
+            Err(at) => (at, Self::count_usage(&group.reader(), &quota)?),
+        };
+        (quota.keys, quota.bytes, quota.counted_at) = (used.keys, used.bytes, 0);
+        store_quota(&quota, group.tables_mut());
+        quotas.insert(at, quota);
+        self.set_quotas(quotas);
+        Ok(Ok(()))
+    }
+
+    fn delete_quota(&mut self, prefix: &[u8], tables: &mut Overlay) -> Result<(), ChangeError> {
+        let at = self.find(prefix).map_err(|_| ChangeError::Missing)?;
+        let mut quotas = self.quotas();
+        quotas.remove(at);
+        self.set_quotas(quotas);
+        tables.delete(CLUSTER, [QUOTA, prefix].concat());
+        Ok(())
+    }
+
+    fn set_user(&mut self, limit: UserLimit, tables: &mut Overlay) -> Result<(), ChangeError> {
+        if self.users.len() >= LIMITS_MAX && !self.users.contains_key(&limit.user) {
+            return Err(ChangeError::OutOfBounds);
+        }
+        tables.put(CLUSTER, [USER_LIMIT, limit.user.as_bytes()].concat(), limit.encode_to_vec());
+        Arc::make_mut(&mut self.users).insert(limit.user.clone(), limit);
+        Ok(())
+    }
+
+    fn delete_user(&mut self, user: &str, tables: &mut Overlay) -> Result<(), ChangeError> {
+        Arc::make_mut(&mut self.users).remove(user).ok_or(ChangeError::Missing)?;
+        tables.delete(CLUSTER, [USER_LIMIT, user.as_bytes()].concat());
+        Ok(())
+    }
+
+    fn find(&self, prefix: &[u8]) -> Result<usize, usize> {
+        self.rules.binary_search_by(|rule| rule.prefix[..].cmp(prefix))
+    }
+
+    fn quotas(&self) -> Vec<PrefixQuota> {
+        self.rules.iter().zip(&self.used).map(|(rule, used)| rule.with(*used)).collect()
+    }
+
+    /// Replaces the quotas in memory by these, which are sorted by prefix.
+    fn set_quotas(&mut self, quotas: Vec<PrefixQuota>) {
+        let mut rules = Vec::with_capacity(quotas.len());
+        self.used.clear();
+        for PrefixQuota { prefix, bytes_max, keys_max, bytes, keys, .. } in quotas {
+            let parent = covering(&rules, &prefix).next();
+            rules.push(Rule { prefix, bytes_max, keys_max, parent });
+            self.used.push(Used { keys, bytes });
+        }
+        self.rules = Arc::new(rules);
+    }
+}
+
+/// What the changes of a command do together.
+#[derive(Default)]
+struct NetEffect<'a> {
+    /// For each key below a quota that is put, its usage before and after the command.
+    puts: BTreeMap<&'a [u8], (Used, Used)>,
+    deletes: Vec<&'a Interval>,
+}
+
+impl Rule {
+    /// Whether a command may change the usage in this way.
+    fn allows(&self, before: Used, after: Used) -> bool {
+        let fits = |max: Option<u64>, from: u64, to: u64| max.is_none_or(|max| to <= max.max(from));
+        fits(self.bytes_max, before.bytes, after.bytes)
+            && fits(self.keys_max, before.keys, after.keys)
+    }
+
+    fn with(&self, used: Used) -> PrefixQuota {
+        let mut quota = PrefixQuota::new(self.prefix.clone(), self.bytes_max, self.keys_max);
+        (quota.keys, quota.bytes) = (used.keys, used.bytes);
+        quota
+    }
+}
+
+impl Used {
+    /// The usage of one key.
+    pub(crate) fn of(key: &[u8], value: &[u8]) -> Self {
+        Self { keys: 1, bytes: (key.len() + value.len()) as u64 }
+    }
+
+    /// The usage of a key at the newest revision; nothing if the key does not exist.
+    pub(crate) fn stored(reader: &Reader<'_>, key: &[u8]) -> Result<Self, Fault> {
+        let record = reader.get(key, reader.newest())?;
+        Ok(record.map(|record| Self::of(key, &record.value())).unwrap_or_default())
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self { keys: self.keys + other.keys, bytes: self.bytes + other.bytes }
+    }
+
+    /// This saturates, because a member with a damaged value must run until it is repaired.
+    fn minus(self, other: Self) -> Self {
+        let (keys, bytes) = (self.keys, self.bytes);
+        Self { keys: keys.saturating_sub(other.keys), bytes: bytes.saturating_sub(other.bytes) }
+    }
+}
+
+/// The positions of the rules for which a key counts, from the longest prefix to the shortest.
+fn covering(rules: &[Rule], key: &[u8]) -> impl Iterator<Item = usize> {
+    // Each prefix of the key is also a prefix of the last rule that does not sort after the key.
+    let last = rules.partition_point(|rule| rule.prefix[..] <= *key).checked_sub(1);
+    successors(last, move |at| rules[*at].parent)
+        .filter(move |at| key.starts_with(&rules[*at].prefix))
+}
+
+/// The same keys, in intervals that do not overlap.
+fn merged(mut intervals: Vec<&Interval>) -> Vec<Interval> {
+    intervals.retain(|keys| keys.contains(keys.start()));
+    intervals.sort_by(|one, other| one.start().cmp(other.start()));
+    let mut disjoint: Vec<Interval> = Vec::new();
+    for keys in intervals {
+        let Some(last) = disjoint.last_mut().filter(|last| last.contains(keys.start())) else {
+            disjoint.push(keys.clone());
+            continue;
+        };
+        let covers_end = match last.bounds().1 {
+            Bound::Excluded(end) | Bound::Included(end) => keys.contains(end),
+            Bound::Unbounded => false,
+        };
+        if covers_end {
+            *last = keys.from(last.start().clone());
+        }
+    }
+    disjoint
+}
+
+fn keys_of(prefix: &Bytes) -> Interval {
+    Interval::new(prefix.clone(), prefix_end(prefix))
+}
+
+fn store_quota(quota: &PrefixQuota, tables: &mut Overlay) {
+    tables.put(CLUSTER, [QUOTA, &quota.prefix[..]].concat(), quota.encode_to_vec());
+}
+
+/// Passes the live keys of an interval to the visitor, each with its usage.
+fn scan(
+    reader: &Reader<'_>,
+    keys: &Interval,
+    visit: &mut dyn FnMut(&[u8], Used) -> ControlFlow<()>,
+) -> Result<(), Fault> {
+    let walk =
+        Walk { order: Direction::Ascending, projection: Projection::Records, ahead: COUNTED_AHEAD };
+    reader.scan(keys, reader.newest(), walk, &mut |found| {
+        visit(found.key(), Used::of(found.key(), found.value()))
+    })
+}

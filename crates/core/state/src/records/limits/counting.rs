@@ -1,0 +1,72 @@
+//! Counts the usage of a new quota without a pause of the cluster.
+//!
+//! The proposer reads the prefix beside the state machine. Each member then reads only the keys
+//! that have changed since. The result is that of a whole count, so members of earlier releases,
+//! which always count all keys, agree with it.
+
+use alloc::collections::BTreeSet;
+use core::ops::ControlFlow;
+
+use backend::{Fault, Step};
+use mvcc::{Reader, RevisionKey};
+use proto::limits::PrefixQuota;
+use units::Revision;
+
+use super::{Limits, Used, keys_of, scan};
+
+/// If more keys have changed since the proposer's count, a whole count needs less memory.
+const CHANGED_KEYS_MAX: usize = if cfg!(test) { 3 } else { 100_000 };
+
+impl Limits {
+    /// Prepares a quota for its proposal. If it is new, this reads all keys of its prefix.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    pub fn counted(&self, reader: &Reader<'_>, quota: &PrefixQuota) -> Result<PrefixQuota, Fault> {
+        let mut quota = PrefixQuota::new(quota.prefix.clone(), quota.bytes_max, quota.keys_max);
+        if self.find(&quota.prefix).is_err() {
+            let Used { keys, bytes } = Self::count_usage(reader, &quota)?;
+            (quota.keys, quota.bytes, quota.counted_at) = (keys, bytes, reader.newest().0);
+        }
+        Ok(quota)
+    }
+
+    /// The usage of a quota's prefix at the newest revision.
+    pub(super) fn count_usage(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Used, Fault> {
+        if let Some(used) = continued(reader, quota)? {
+            return Ok(used);
+        }
+        let mut used = Used::default();
+        scan(reader, &keys_of(&quota.prefix), &mut |_, one| {
+            used = used.plus(one);
+            ControlFlow::Continue(())
+        })?;
+        Ok(used)
+    }
+}
+
+/// `None` if there is no count to continue, or if its revision has been compacted.
+fn continued(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Option<Used>, Fault> {
+    let at = Revision(quota.counted_at);
+    if at.0 <= 0 || reader.resolve(at).is_err() {
+        return Ok(None);
+    }
+    let (first, last) = (RevisionKey::first(at.next()), RevisionKey::last(reader.newest().next()));
+    let mut changed = BTreeSet::new();
+    reader.each_change(first..=last, &mut |change| {
+        if change.key().starts_with(&quota.prefix) {
+            changed.insert(change.key().to_vec());
+        }
+        if changed.len() > CHANGED_KEYS_MAX { Step::Stop } else { Step::Next }
+    })?;
+    if changed.len() > CHANGED_KEYS_MAX {
+        return Ok(None);
+    }
+    let mut used = Used { keys: quota.keys, bytes: quota.bytes };
+    for key in changed {
+        let before = reader.get(&key, at)?.map(|record| Used::of(&key, &record.value()));
+        used = used.minus(before.unwrap_or_default()).plus(Used::stored(reader, &key)?);
+    }
+    Ok(Some(used))
+}

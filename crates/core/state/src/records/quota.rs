@@ -1,0 +1,70 @@
+//! The limit on the amount of stored data.
+
+use mvcc::Store;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
+use v2store::Summary;
+
+use crate::Command;
+use crate::codec::operation::Operation;
+
+/// Bytes of a put besides key and value, by etcd's estimate.
+const PUT_OVERHEAD: u64 = 256;
+/// Bytes of a lease, by etcd's estimate.
+const LEASE_COST: u64 = 64;
+/// Bytes of members, alarms and versions. This keeps the size of an empty store above 0, because
+/// tools divide by it.
+const BASE_BYTES: u64 = 4 << 10;
+
+/// A limit on the size of live data and history. The size of the engine's files does not count,
+/// because files shrink only when the engine merges them: otherwise a member could not accept
+/// writes for some time after a compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Quota {
+    /// The limit in bytes; `None` for no limit.
+    pub bytes_max: Option<u64>,
+}
+
+impl Quota {
+    /// Whether a command of this cost is allowed when so many bytes are stored. A command without
+    /// cost is always allowed, because such commands free space.
+    #[must_use]
+    pub fn allows(&self, bytes: u64, cost: u64) -> bool {
+        cost == 0 || self.bytes_max.is_none_or(|max| bytes.saturating_add(cost) < max)
+    }
+}
+
+/// The size of a state with this keyspace, this number of leases and this v2 store.
+pub(crate) fn size(store: &Store, leases: usize, v2: Summary) -> u64 {
+    BASE_BYTES + store.size + leases as u64 * LEASE_COST + v2.bytes
+}
+
+/// The maximum number of bytes that a command adds, by etcd's estimate.
+#[must_use]
+pub fn cost(command: &Command) -> u64 {
+    match Operation::of(command) {
+        Operation::Put(put) => put_cost(put),
+        Operation::Txn(txn) => txn_cost(txn),
+        Operation::Grant(_) => LEASE_COST,
+        Operation::V2(write) => write.stored_bytes().map_or(0, |bytes| PUT_OVERHEAD + bytes),
+        _ => 0,
+    }
+}
+
+/// The cost of the more expensive branch.
+pub(crate) fn txn_cost(txn: &TxnRequest) -> u64 {
+    let branch = |ops: &[RequestOp]| ops.iter().map(op_cost).sum::<u64>();
+    branch(&txn.success).max(branch(&txn.failure))
+}
+
+fn op_cost(op: &RequestOp) -> u64 {
+    match &op.request {
+        Some(Request::RequestPut(put)) => put_cost(put),
+        Some(Request::RequestTxn(txn)) => txn_cost(txn),
+        Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => 0,
+    }
+}
+
+fn put_cost(put: &PutRequest) -> u64 {
+    PUT_OVERHEAD + put.key.len() as u64 + put.value.len() as u64
+}

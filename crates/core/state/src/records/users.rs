@@ -1,0 +1,99 @@
+//! The records of users and roles, and the reports about their changes.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use auth::{Auth, Change};
+use backend::{Fault, View};
+use mvcc::Overlay;
+use prost::Message;
+use proto::authpb;
+
+use crate::Command;
+use crate::tables::{AUTH, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, damaged, each};
+
+const ENABLED: &[u8] = b"authEnabled";
+
+/// A change of the tokens with which users can prove who they are. Members keep these tokens in
+/// memory only.
+#[derive(Clone, PartialEq, Eq)]
+pub enum TokenChange {
+    /// No token is valid any more.
+    AllEnded,
+    /// The user has logged in and has this token.
+    Granted {
+        /// The user.
+        user: String,
+        /// The token.
+        token: String,
+    },
+    /// The tokens of this user are not valid any more.
+    UserEnded(String),
+}
+
+/// Shows no token.
+impl fmt::Debug for TokenChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AllEnded => f.write_str("AllEnded"),
+            Self::Granted { user, .. } => write!(f, "Granted({user:?})"),
+            Self::UserEnded(user) => write!(f, "UserEnded({user:?})"),
+        }
+    }
+}
+
+/// A command about users and roles that was applied, for log lines.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AuthCommandReport {
+    /// The command.
+    pub command: Command,
+    /// The roles that the user had before, if the command changes or deletes a user.
+    pub former_roles: Vec<String>,
+    /// The roles that this user has after the command.
+    pub roles: Vec<String>,
+    /// Whether the command has changed anything, or why it was refused.
+    pub changed: Result<bool, auth::Refusal>,
+}
+
+/// Reads the users and roles.
+pub(crate) fn open(view: &dyn View) -> Result<Auth, Fault> {
+    let enabled = view.get(AUTH, ENABLED)?.is_some_and(|value| value[..] == [1]);
+    let revision = match view.get(AUTH, AUTH_REVISION)? {
+        Some(value) => {
+            let bytes =
+                value[..].try_into().map_err(|_| damaged(AUTH, "the revision is malformed"));
+            u64::from_be_bytes(bytes?)
+        }
+        None => 0,
+    };
+    let (mut users, mut roles) = (Vec::new(), Vec::new());
+    each(view, AUTH_USERS, &mut |_, value| {
+        let user = authpb::User::decode(value);
+        users.push(user.map_err(|_| damaged(AUTH_USERS, "a user is malformed"))?);
+        Ok(())
+    })?;
+    each(view, AUTH_ROLES, &mut |_, value| {
+        let role = authpb::Role::decode(value);
+        roles.push(role.map_err(|_| damaged(AUTH_ROLES, "a role is malformed"))?);
+        Ok(())
+    })?;
+    let auth = Auth::open(enabled, revision, users, roles);
+    let what = "a name is not UTF-8; if etcd has stored it, delete that user or role with etcd";
+    auth.ok_or_else(|| damaged(AUTH_USERS, what))
+}
+
+pub(crate) fn store(tables: &mut Overlay, change: Change) {
+    let mut record = |table, name: String, record: Option<Vec<u8>>| match record {
+        Some(record) => tables.put(table, name.into_bytes(), record),
+        None => tables.delete(table, name.into_bytes()),
+    };
+    match change {
+        Change::Enabled(enabled) => tables.put(AUTH, ENABLED, alloc::vec![u8::from(enabled)]),
+        Change::Revision(revision) => {
+            tables.put(AUTH, AUTH_REVISION, revision.to_be_bytes().to_vec())
+        }
+        Change::Role(name, role) => record(AUTH_ROLES, name, role.map(|role| role.encode_to_vec())),
+        Change::User(name, user) => record(AUTH_USERS, name, user.map(|user| user.encode_to_vec())),
+    }
+}

@@ -1,0 +1,90 @@
+//! Why the state machine refuses a command or a read.
+
+use proto::etcdserverpb::ResponseHeader;
+use units::Revision;
+
+/// Why a valid command was refused. Every member refuses it for the same reason, except for
+/// [`NoSpace`](Self::NoSpace).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Refusal {
+    /// The alarm request has an unknown action.
+    #[error("the alarm request has an unknown action")]
+    AlarmAction,
+    /// The caller has no permission, or a change of users or roles is refused.
+    #[error(transparent)]
+    Auth(#[from] auth::Refusal),
+    /// The revision has been compacted.
+    #[error("the revision has been compacted")]
+    Compacted,
+    /// An alarm says that the cluster's data is corrupt.
+    #[error("an alarm says that the cluster's data is corrupt")]
+    Corrupt,
+    /// The revision is higher than the newest.
+    #[error("the revision is higher than the newest")]
+    Future,
+    /// The key is empty.
+    #[error("the key is empty")]
+    KeyLength,
+    /// The key whose value or lease is to be kept does not exist.
+    #[error("the key does not exist")]
+    KeyNotFound,
+    /// The last voter cannot be removed, because the cluster would have no quorum.
+    #[error("the last voter cannot be removed")]
+    LastVoter,
+    /// The lease's id is in use.
+    #[error("the lease already exists")]
+    LeaseExists,
+    /// There is no such lease.
+    #[error("there is no such lease")]
+    LeaseNotFound,
+    /// The TTL is too large.
+    #[error("the TTL is too large")]
+    LeaseTtlTooLarge,
+    /// The member already exists.
+    #[error("the member already exists")]
+    MemberExists,
+    /// There is no such member, or it was removed. A removed member cannot be added again.
+    #[error("there is no such member")]
+    MemberNotFound,
+    /// The member to promote is not a learner.
+    #[error("the member is not a learner")]
+    MemberNotLearner,
+    /// The stored data has reached the quota, or would exceed it with this command. If an alarm
+    /// refused the command, it changed nothing. If this member found the quota exceeded while it
+    /// applied the command, the command's changes are kept.
+    #[error("the stored data has reached its quota")]
+    NoSpace,
+    /// A peer URL belongs to another member.
+    #[error("a peer URL belongs to another member")]
+    PeerUrlExists,
+    /// The cluster would have too many learners.
+    #[error("the cluster would have too many learners")]
+    TooManyLearners,
+    /// The command is unknown, or the cluster's level does not include it yet.
+    #[error("the command is not supported")]
+    Unsupported,
+}
+
+impl From<mvcc::Refused> for Refusal {
+    fn from(refused: mvcc::Refused) -> Self {
+        match refused {
+            mvcc::Refused::Compacted => Self::Compacted,
+            mvcc::Refused::Future => Self::Future,
+        }
+    }
+}
+
+impl From<lease::Refusal> for Refusal {
+    fn from(refusal: lease::Refusal) -> Self {
+        match refusal {
+            lease::Refusal::Exists => Self::LeaseExists,
+            lease::Refusal::NotFound => Self::LeaseNotFound,
+            lease::Refusal::TtlTooLarge => Self::LeaseTtlTooLarge,
+        }
+    }
+}
+
+/// A response header that contains only the revision.
+pub(crate) fn header(revision: Revision) -> Option<ResponseHeader> {
+    Some(ResponseHeader { revision: revision.0, ..ResponseHeader::default() })
+}

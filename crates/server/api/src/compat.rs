@@ -1,0 +1,99 @@
+//! Answers the calls about limits and migrations that released clients send as actions of
+//! `Maintenance.Downgrade`. Each is converted to a call of its service.
+
+use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use proto::limits::{LimitAction, LimitChange};
+use proto::limitspb::{LimitsResponse, ListRequest};
+use proto::migratepb::{FinishRequest, HashRequest, ReopenRequest, StatusRequest};
+use proto::{MigrationAction, migratepb};
+use serde_json::{Value, json};
+use services::Caller;
+use tonic::Status;
+
+use crate::downgrade::Downgrades;
+use crate::error;
+use crate::limits::Limits;
+use crate::migrate::Migrate;
+
+/// The services that answer the actions of `Downgrade`.
+pub(crate) struct Actions {
+    pub(crate) downgrades: Downgrades,
+    pub(crate) limits: Limits,
+    pub(crate) migrate: Migrate,
+}
+
+/// Whether a learner answers the request. The gate admits all actions, because it has not read it.
+pub(crate) fn is_for_learners(request: &DowngradeRequest) -> bool {
+    MigrationAction::of(request.action).is_some_and(MigrationAction::only_reads)
+}
+
+impl Actions {
+    pub(crate) async fn downgrade(
+        &self,
+        caller: &Caller,
+        request: DowngradeRequest,
+    ) -> Result<DowngradeResponse, Status> {
+        if let Some(action) = MigrationAction::of(request.action) {
+            self.migration(caller, action, request.version).await
+        } else if let Some(action) = LimitAction::of(request.action) {
+            let LimitsResponse { header, limits, .. } = match action {
+                LimitAction::List => {
+                    self.limits.limits_list(caller, ListRequest::default()).await?
+                }
+                LimitAction::Change => {
+                    let change = LimitChange::from_argument(&request.version);
+                    let change = change.ok_or_else(error::wrong_limit_argument)?;
+                    self.limits.limits_change(caller, change.into()).await?
+                }
+                _ => return Err(error::unknown_action()),
+            };
+            Ok(DowngradeResponse { header, version: limits.unwrap_or_default().to_answer() })
+        } else {
+            self.downgrades.downgrade(request).await
+        }
+    }
+
+    async fn migration(
+        &self,
+        caller: &Caller,
+        action: MigrationAction,
+        argument: String,
+    ) -> Result<DowngradeResponse, Status> {
+        let migrate = &self.migrate;
+        let (header, version) = match action {
+            MigrationAction::Status => {
+                let status = migrate.migrate_status(caller, StatusRequest::default()).await?;
+                let named =
+                    |one: &migratepb::MemberProgram| json!({ "id": one.id, "program": one.name() });
+                let members: Vec<Value> = status.members.iter().map(named).collect();
+                (status.header, json!({ "open": status.open_for, "members": members }).to_string())
+            }
+            MigrationAction::Hash => {
+                let request = hash_request(&argument).ok_or_else(error::wrong_hash_argument)?;
+                let migratepb::HashResponse { header, hash, compacted, newest, .. } =
+                    migrate.migrate_hash(caller, request).await?;
+                let answer = json!({ "hash": hash, "compacted": compacted, "newest": newest });
+                (header, answer.to_string())
+            }
+            MigrationAction::Finish => {
+                let finished = migrate.migrate_finish(caller, FinishRequest::default()).await?;
+                (finished.header, String::new())
+            }
+            MigrationAction::Reopen => {
+                let mut request = ReopenRequest::default();
+                request.version = argument;
+                let opened = migrate.migrate_reopen(caller, request).await?;
+                (opened.header, opened.version)
+            }
+            _ => return Err(error::unknown_action()),
+        };
+        Ok(DowngradeResponse { header, version })
+    }
+}
+
+fn hash_request(argument: &str) -> Option<HashRequest> {
+    let (id, revision) = argument.split_once(' ')?;
+    let mut request = HashRequest::default();
+    (request.member_id, request.revision) = (id.parse().ok()?, revision.parse().ok()?);
+    Some(request)
+}

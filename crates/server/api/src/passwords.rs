@@ -1,0 +1,68 @@
+//! Checks passwords and creates tokens, for the logins of the v3 and the v2 API.
+
+use std::time::SystemTime;
+
+use identity::{AuthToken, Password, fresh_prefix};
+use proto::etcdserverpb::InternalAuthenticateRequest;
+use services::Caller;
+use state::{Command, auth};
+use tonic::Status;
+use tracing::info;
+
+use crate::shared::{Shared, expect_outcome};
+use crate::{error, identify};
+
+impl Shared {
+    pub(crate) async fn check_password(
+        &self,
+        caller: &Caller,
+        name: &str,
+        password: &Password,
+    ) -> Result<(), Status> {
+        let _turn = self.login_turn(caller).await?;
+        let hash = self.handle.published().auth.password(name).cloned();
+        let passwords = &self.logins.passwords;
+        let matches = match hash {
+            Ok(hash) => {
+                let matches = passwords.matches(password, &hash).await;
+                let matches = matches.map_err(identify::failed)?;
+                if !matches {
+                    info!("user-name" = name, "invalid password");
+                }
+                matches
+            }
+            Err(auth::Refusal::LoginFailed) => {
+                // An unknown user takes as long as a wrong password, so that callers cannot find
+                // out which users exist.
+                passwords.match_unknown_user(password).await.map_err(identify::failed)?;
+                false
+            }
+            Err(refusal) => return Err(error::of_refusal(refusal.into())),
+        };
+        if matches { Ok(()) } else { Err(error::auth_failed()) }
+    }
+
+    /// Creates a token for a user whose password was checked at this revision.
+    pub(crate) async fn token(
+        &self,
+        caller: &Caller,
+        name: &str,
+        revision: u64,
+    ) -> Result<String, Status> {
+        match &self.logins.tokens {
+            AuthToken::Simple => {
+                let authenticate = Some(InternalAuthenticateRequest {
+                    name: name.to_owned(),
+                    simple_token: fresh_prefix(),
+                    ..InternalAuthenticateRequest::default()
+                });
+                let command = Command { authenticate, ..Command::default() };
+                Ok(expect_outcome!(self.propose_for(caller, command).await?, Authenticate).token)
+            }
+            AuthToken::Jwt(jwt) => {
+                jwt.sign(name, revision, SystemTime::now()).map_err(identify::failed)
+            }
+            AuthToken::Disabled => Err(error::auth_failed()),
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The state and the functions that all services share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::Either;
+use host::Handle;
+use lifecycle::{Condition, Need, Obstacle};
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
+use state::{Command, Fault, Published, Quota, Refusal, Verdict};
+use tokio::sync::watch;
+use tonic::Status;
+use tracing::warn;
+use units::NodeId;
+use urls::Scheme;
+
+use crate::activity::Activity;
+use crate::ends::Ends;
+use crate::error;
+use crate::logins::Logins;
+use crate::monitor::Monitor;
+use crate::policy::Policy;
+use crate::queues::Queues;
+use crate::tenants::Tenants;
+
+/// The limits and timeouts of the API.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// Operations in one list of a transaction: `--max-txn-ops`.
+    pub txn_ops_max: usize,
+    /// Bytes of one command: `--max-request-bytes`.
+    pub request_bytes_max: usize,
+    /// The quota of stored bytes. Above it, requests that take space are refused.
+    pub quota: Quota,
+    /// The election timeout. Streams check for a leader this often.
+    pub election_timeout: Duration,
+    /// Reads that take longer are logged: `--warning-apply-duration`, because etcd counts reads as
+    /// applied requests.
+    pub slow_read: Duration,
+    /// The schemes of URLs that the members' transport can connect to.
+    pub peer_schemes: &'static [Scheme],
+}
+
+/// The bytes that a message may have in addition to its command. etcd's value.
+const FRAMING_BYTES_MAX: usize = 512 << 10;
+
+impl Options {
+    /// The largest message that is accepted. Responses of watchers that are at least as large may
+    /// be split.
+    #[must_use]
+    pub fn message_bytes_max(&self) -> usize {
+        self.request_bytes_max.saturating_add(FRAMING_BYTES_MAX)
+    }
+}
+
+/// What all services and pages share. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub(crate) handle: Handle,
+    pub(crate) options: Options,
+    /// Whether this member answers all calls while it is a learner.
+    pub(crate) learner_serves: bool,
+    pub(crate) ends: Ends,
+    pub(crate) logins: Arc<Logins>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) tenants: Arc<Tenants>,
+    pub(crate) monitor: Arc<Monitor>,
+    pub(crate) activity: Arc<Activity>,
+}
+
+impl Shared {
+    pub(crate) fn new(
+        handle: Handle,
+        options: Options,
+        logins: Logins,
+        stopping: watch::Receiver<bool>,
+    ) -> Self {
+        Self {
+            ends: Ends::new(handle.clone(), options.election_timeout, stopping),
+            queues: Arc::new(Queues::new(handle.config().reads_max)),
+            handle,
+            options,
+            learner_serves: false,
+            logins: Arc::new(logins),
+            tenants: Arc::default(),
+            monitor: Arc::new(Monitor::new()),
+            activity: Arc::default(),
+        }
+    }
+
+    /// What keeps this member from serving a call with this need.
+    #[inline]
+    pub(crate) fn obstacle(&self, need: Need) -> Option<Obstacle> {
+        let is_limited_learner = need.voter && !self.learner_serves && self.is_learner();
+        Condition { is_limited_learner, ..self.handle.condition(need) }.obstacle(need)
+    }
+
+    /// Refuses a call with this need, if there is an obstacle.
+    pub(crate) fn require(&self, need: Need) -> Result<(), Status> {
+        self.obstacle(need).map_or(Ok(()), |obstacle| Err(error::of_obstacle(obstacle)))
+    }
+
+    /// Whether this member is a learner.
+    pub(crate) fn is_learner(&self) -> bool {
+        let id = self.handle.identity().node;
+        self.handle.peek(|state| state.conf_state.learners.contains(&id))
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        Policy::of(&self.handle)
+    }
+
+    /// The leader, if this member knows one.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.handle.leading().leadership.leader
+    }
+
+    /// A header with the newest revision that can be read here.
+    pub(crate) fn header(&self) -> ResponseHeader {
+        let published = self.handle.published();
+        let revision = published.snapshot.revision().0;
+        ResponseHeader { revision, ..self.header_of(&published) }
+    }
+
+    /// A header without a revision.
+    fn header_of(&self, published: &Published) -> ResponseHeader {
+        let identity = self.handle.identity();
+        ResponseHeader {
+            cluster_id: identity.cluster.0,
+            member_id: identity.node.0,
+            revision: 0,
+            raft_term: published.applied.term.0,
+        }
+    }
+
+    /// A header without a revision, as changes of members have it.
+    pub(crate) fn header_without_revision(&self) -> ResponseHeader {
+        self.handle.peek(|state| self.header_of(state))
+    }
+
+    /// Adds the ids of the cluster and this member, and the term, to a header that has only a
+    /// revision.
+    pub(crate) fn complete(&self, header: &mut Option<ResponseHeader>) {
+        let revision = header.as_ref().map_or(0, |header| header.revision);
+        *header = Some(ResponseHeader { revision, ..self.header_without_revision() });
+    }
+
+    /// Proposes a command, and waits until it is applied. It waits in no queue; the commands of
+    /// clients use [`propose_for`](Self::propose_for).
+    pub(crate) fn propose(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<Verdict, Status>> + Send {
+        let cost = state::cost(&command);
+        // Commands that are not applied yet are not counted here. The state machine checks the
+        // quota exactly.
+        let (size, forbidden) = self.handle.peek(|state| (state.size(), state.forbids(&command)));
+        if forbidden.is_none() && self.options.quota.allows(size, cost) {
+            // An `async` block would have room for the proposal's future twice.
+            return Either::Left(self.handle.execute(command).map(move |verdict| match verdict {
+                Ok(Verdict::OverQuota(quota)) => Err(self.tenants.refuse_write(&quota)),
+                Ok(verdict) => Ok(verdict),
+                Err(why) => Err(error::of_write(&self.handle, why)),
+            }));
+        }
+        let forbidden = forbidden.map(error::forbidden);
+        // Boxed, because it happens seldom and its future is large.
+        Either::Right(Box::pin(async move {
+            if let Some(status) = forbidden {
+                return Err(status);
+            }
+            self.raise_no_space().await;
+            Err(error::no_space())
+        }))
+    }
+
+    /// Raises an alarm, so that all members know that this one is full. The client gets its refusal
+    /// even if that fails.
+    async fn raise_no_space(&self) {
+        let alarm = AlarmRequest {
+            member_id: self.handle.identity().node.0,
+            action: AlarmAction::Activate.into(),
+            alarm: AlarmType::Nospace.into(),
+        };
+        let command = Command { alarm: Some(alarm), ..Command::default() };
+        if let Err(error) = self.handle.execute(command).await {
+            warn!("error" = %error, "failed to raise alarm");
+        }
+    }
+
+    /// Waits until reads on this member see every write that was completed before.
+    pub(crate) async fn linearize(&self) -> Result<(), Status> {
+        self.handle.linearize().await.map_err(|why| error::of_linearizing(&self.handle, why))
+    }
+
+    /// Runs a read that may wait for the disk, on a thread for blocking calls. It waits in no fair
+    /// queue; the reads of clients use [`read_for`](Self::read_for) or [`collect`](Self::collect).
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
+    ) -> Result<T, Status> {
+        let answer = self.handle.read(read).await;
+        answer.map_err(error::of_read)?.map_err(error::of_refusal)
+    }
+
+    /// Reads a few records on the calling thread.
+    pub(crate) fn glance<T>(
+        &self,
+        read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault>,
+    ) -> Result<T, Status> {
+        self.handle.glance(read).map_err(error::of_read)?.map_err(error::of_refusal)
+    }
+}
+
+/// Takes the answer out of an outcome, or returns an error if the answer was too large. An outcome
+/// of another kind than its command is a bug.
+macro_rules! expect_outcome {
+    ($outcome:expr, $kind:ident) => {
+        match $outcome {
+            state::Verdict::$kind(answer) => answer,
+            state::Verdict::Done => return Err($crate::error::answer_dropped()),
+            other => panic!(concat!("asked for ", stringify!($kind), ", got {:?}"), other),
+        }
+    };
+}
+pub(crate) use expect_outcome;

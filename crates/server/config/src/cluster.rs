@@ -1,0 +1,234 @@
+//! The flags with which a member finds its cluster, checks it, and recovers it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use budget::Memory;
+use client::Credentials;
+use datadir::JournalLocation;
+use srv::Domain;
+use upkeep::Checks;
+use urls::Urls;
+
+use crate::resources::{default_memory, memory_limit};
+use crate::table::NAME_DEFAULT;
+use crate::value::Value;
+use crate::{BadConfig, Settings};
+
+/// How often the leader looks for learners to promote. A promoted one lags by at most this time.
+const PROMOTE_EVERY: Duration = Duration::from_secs(1);
+
+/// How a member finds its cluster, checks it, and recovers it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClusterConfig {
+    /// `--unsafe-allow-outdated-etcd`
+    pub allow_outdated_etcd: bool,
+    /// `--auto-promote-learners`
+    pub auto_promote_learners: bool,
+    /// `--auto-repair`
+    pub auto_repair: bool,
+    /// `--enable-console`
+    pub enable_console: bool,
+    /// `--enable-v2`: whether this member serves the v2 API. All members store its data.
+    pub enable_v2: bool,
+    /// `--force-new-cluster`
+    pub force_new: bool,
+    /// `--corrupt-check-time`; `None` disables the check.
+    pub corrupt_check_interval: Option<Duration>,
+    /// The feature gate `CompactHashCheck`.
+    pub compact_hash_check: bool,
+    /// `--compact-hash-check-time`
+    pub compact_hash_check_interval: Duration,
+    /// `--downgrade-check-time`; `None` disables the check.
+    pub downgrade_check_interval: Option<Duration>,
+    /// `--discovery-srv` and `--discovery-srv-name`.
+    pub discovery_srv: Option<Domain>,
+    /// `--discovery-token`; empty if the member uses no discovery service.
+    pub discovery_token: String,
+    /// `--discovery-endpoints`, and the other flags for the client of the discovery service.
+    pub discovery_client: client::Options,
+    /// `--hide-tenant-metrics`
+    pub hide_tenant_metrics: bool,
+    /// The flags for a journal; `None` if none names one.
+    pub journal: Option<JournalConfig>,
+    /// `--learner-serves`: whether this member answers all calls of clients while it is a learner.
+    pub learner_serves: bool,
+    /// `--memory-limit`, in bytes; `None` for a share of the memory that the process may use.
+    pub memory_limit: Option<u64>,
+    /// `--upkeep-slowdown`
+    pub upkeep_slowdown: u32,
+    /// `--discovery-insecure-transport`, for the log.
+    pub(crate) discovery_insecure_transport: bool,
+}
+
+/// The journal from which a member with `--consensus=journal` takes the order of entries.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct JournalConfig {
+    /// `--journal`, `--journal-cluster` and `--journal-password-file`.
+    pub location: JournalLocation,
+    /// `--journal-checkpoint-bytes`: no checkpoint is stored while the entries are smaller.
+    pub checkpoint_bytes_min: u64,
+}
+
+impl ClusterConfig {
+    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+        check_discovery(settings).map_err(|why| BadConfig::Cluster(why.to_owned()))?;
+        let duration = |flag| settings.value(flag).positive_duration();
+        let [name, suffix, discovery_token] =
+            ["discovery-srv", "discovery-srv-name", "discovery-token"]
+                .map(|flag| settings.text(flag).to_owned());
+        Ok(Self {
+            allow_outdated_etcd: settings.bool("unsafe-allow-outdated-etcd"),
+            auto_promote_learners: settings.bool("auto-promote-learners"),
+            auto_repair: settings.bool("auto-repair"),
+            enable_console: settings.bool("enable-console"),
+            enable_v2: settings.bool("enable-v2"),
+            force_new: settings.bool("force-new-cluster"),
+            corrupt_check_interval: interval(settings, "corrupt-check-time")?,
+            compact_hash_check: settings.gates().is_on("CompactHashCheck"),
+            compact_hash_check_interval: interval(settings, "compact-hash-check-time")?
+                .ok_or_else(|| not_positive("compact-hash-check-time", "0s"))?,
+            downgrade_check_interval: duration("downgrade-check-time"),
+            discovery_srv: (!name.is_empty()).then_some(Domain { name, suffix }),
+            discovery_token,
+            discovery_client: discovery_client(settings)?,
+            hide_tenant_metrics: settings.bool("hide-tenant-metrics"),
+            journal: journal(settings),
+            learner_serves: settings.bool("learner-serves"),
+            memory_limit: memory_limit(settings.text("memory-limit"))
+                .map_err(BadConfig::Cluster)?,
+            upkeep_slowdown: u32::try_from(settings.uint("upkeep-slowdown")).unwrap_or(u32::MAX),
+            discovery_insecure_transport: settings.bool("discovery-insecure-transport"),
+        })
+    }
+
+    /// A new memory budget.
+    #[doc(hidden)]
+    pub fn memory(&self) -> Memory {
+        self.memory_limit.map_or_else(default_memory, Memory::new)
+    }
+
+    /// The leader's regular checks.
+    #[doc(hidden)]
+    pub fn checks(&self) -> Checks {
+        Checks {
+            keyspace: self.corrupt_check_interval,
+            compactions: self.compact_hash_check.then_some(self.compact_hash_check_interval),
+            downgrade: self.downgrade_check_interval,
+            learners: self.auto_promote_learners.then_some(PROMOTE_EVERY),
+        }
+    }
+}
+
+/// The given members, or this member alone. Discovery finds the others when the member starts.
+pub(crate) fn initial_cluster(settings: &Settings) -> Result<BTreeMap<String, Urls>, BadConfig> {
+    let name = settings.text("name");
+    // As in etcd, only `--name` changes the default. A journal's member needs no list.
+    let has_default = name == NAME_DEFAULT && settings.text("journal").is_empty();
+    if discoveries(settings) == 0 && (settings.is_given("initial-cluster") || has_default) {
+        return urls::parse_cluster(settings.text("initial-cluster"))
+            .map_err(BadConfig::InitialCluster);
+    }
+    // A member without a name is rejected later, when its name is looked up in this list.
+    let name = if name.is_empty() { NAME_DEFAULT } else { name };
+    Ok(BTreeMap::from([(name.to_owned(), settings.urls("initial-advertise-peer-urls"))]))
+}
+
+fn journal(settings: &Settings) -> Option<JournalConfig> {
+    let flags = ["journal", "journal-cluster", "journal-password-file"];
+    let texts = flags.map(|flag| settings.text(flag));
+    let [url, cluster, password_file] = texts;
+    texts.iter().any(|text| !text.is_empty()).then(|| JournalConfig {
+        location: JournalLocation::new(url, cluster, password_file),
+        checkpoint_bytes_min: settings.uint("journal-checkpoint-bytes"),
+    })
+}
+
+/// How many kinds of discovery are set.
+fn discoveries(settings: &Settings) -> usize {
+    let flags = ["discovery-srv", "discovery-endpoints"];
+    flags.iter().filter(|flag| !settings.text(flag).is_empty()).count()
+}
+
+fn check_discovery(settings: &Settings) -> Result<(), &'static str> {
+    if settings.text("discovery-fallback") == "proxy" {
+        return Err(
+            "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\"",
+        );
+    }
+    let listed = settings.text("initial-cluster");
+    let is_listed = !listed.is_empty() && listed != Settings::defaults().text("initial-cluster");
+    if discoveries(settings) + usize::from(is_listed) > 1 {
+        return Err("multiple discovery or bootstrap flags are set. Choose one of \
+                    \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"");
+    }
+    let endpoints = settings.text("discovery-endpoints");
+    if endpoints.is_empty() != settings.text("discovery-token").is_empty() {
+        return Err("both --discovery-token and --discovery-endpoints must be set");
+    }
+    if !endpoints.is_empty() && endpoints.split(',').any(|one| one.trim().is_empty()) {
+        return Err("--discovery-endpoints must not contain empty endpoints");
+    }
+    // Otherwise each member would found a cluster of its own.
+    if discoveries(settings) == 0 && !is_listed && !settings.text("discovery-srv-name").is_empty() {
+        return Err("--discovery-srv-name needs --discovery-srv");
+    }
+    Ok(())
+}
+
+/// The interval of a check; `None` if it is 0.
+fn interval(settings: &Settings, flag: &str) -> Result<Option<Duration>, BadConfig> {
+    match settings.value(flag) {
+        Value::Duration { nanoseconds } if *nanoseconds < 0 => {
+            let length = go::format_duration(Duration::from_nanos(nanoseconds.unsigned_abs()));
+            Err(not_positive(flag, &format!("-{length}")))
+        }
+        value => Ok(value.positive_duration()),
+    }
+}
+
+fn not_positive(flag: &str, value: &str) -> BadConfig {
+    BadConfig::Cluster(format!("--{flag} must be >0 (set to {value})"))
+}
+
+fn discovery_client(settings: &Settings) -> Result<client::Options, BadConfig> {
+    let text = |flag: &str| settings.text(&format!("discovery-{flag}"));
+    let duration = |flag: &str| settings.value(&format!("discovery-{flag}")).positive_duration();
+    let tls = tls::Settings {
+        own: tls::Pair::of(text("cert"), text("key")).map_err(BadConfig::Tls)?,
+        trusted: Some(text("cacert")).filter(|file| !file.is_empty()).map(Into::into),
+        trusts_any_server: settings.bool("discovery-insecure-skip-tls-verify"),
+        ..tls::Settings::default()
+    };
+    let is_secure =
+        tls != tls::Settings::default() || !settings.bool("discovery-insecure-transport");
+    let (name, password) = match text("user").split_once(':') {
+        Some(both) if text("password").is_empty() => both,
+        _ => (text("user"), text("password")),
+    };
+    let user = Credentials::User { name: name.to_owned(), password: password.to_owned() };
+    let endpoints: BTreeSet<&str> =
+        text("endpoints").split_terminator(',').map(str::trim).collect();
+    let usual = client::Options::new(endpoints);
+    Ok(client::Options {
+        tls: is_secure.then_some(tls),
+        credentials: (!name.is_empty() && !password.is_empty()).then_some(user),
+        connect_timeout: duration("dial-timeout").unwrap_or(usual.connect_timeout),
+        timeout: duration("request-timeout").or(usual.timeout),
+        keep_alive_every: duration("keepalive-time").unwrap_or(usual.keep_alive_every),
+        keep_alive_timeout: duration("keepalive-timeout").unwrap_or(usual.keep_alive_timeout),
+        ..usual
+    })
+}
+
+/// Names and peer URLs as `--initial-cluster` lists them, in etcd's order.
+pub fn listing<'a>(members: impl IntoIterator<Item = (&'a String, &'a Urls)>) -> String {
+    let urls = |(name, urls): (&String, &Urls)| {
+        urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>()
+    };
+    let mut listed: Vec<String> = members.into_iter().flat_map(urls).collect();
+    listed.sort_unstable();
+    listed.join(",")
+}

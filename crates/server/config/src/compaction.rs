@@ -1,0 +1,93 @@
+//! The flags for compaction.
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use go::{Base, format_duration, parse_int, parse_nanoseconds};
+use state::Retention;
+
+use crate::{BadConfig, Settings};
+
+/// How much history automatic compaction keeps. It is disabled if the value is 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// The history of this period.
+    Periodic(Duration),
+    /// This many revisions before the newest one.
+    Revision(i64),
+}
+
+/// How a compaction is divided. By default, its steps and rests adapt to the load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CompactionSteps {
+    /// `--compaction-batch-limit`: the most versions in a step.
+    pub versions_max: Option<NonZeroUsize>,
+    /// `--compaction-sleep-interval`: the rest between two steps.
+    pub rest: Option<Duration>,
+}
+
+/// The time between two compactions in the mode `revision`. etcd's value.
+const REVISION_EVERY: Duration = Duration::from_secs(300);
+
+const SECONDS_PER_HOUR: u64 = 3_600;
+
+impl AutoCompaction {
+    /// Reads `--auto-compaction-mode` and `--auto-compaction-retention`.
+    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+        let text = match settings.text("auto-compaction-retention") {
+            "" => "0",
+            text => text,
+        };
+        let count = parse_int(text, Base::Ten).ok().filter(|count| *count >= 0);
+        let nanoseconds = || match parse_nanoseconds(text) {
+            // etcd accepts this, and then keeps no history, or tries to compact to the future.
+            Ok(..0) => Err(BadConfig::AutoCompactionRetention(format!("{text} is negative"))),
+            Ok(nanoseconds) => Ok(nanoseconds),
+            Err(why) => Err(BadConfig::AutoCompactionRetention(why)),
+        };
+        Ok(match (settings.text("auto-compaction-mode"), count) {
+            ("periodic", Some(hours)) => {
+                let seconds = hours.unsigned_abs().saturating_mul(SECONDS_PER_HOUR);
+                Self::Periodic(Duration::from_secs(seconds))
+            }
+            ("periodic", None) => {
+                Self::Periodic(Duration::from_nanos(nanoseconds()?.unsigned_abs()))
+            }
+            ("revision", Some(count)) => Self::Revision(count),
+            // etcd takes the nanoseconds for a number of revisions.
+            ("revision", None) => Self::Revision(nanoseconds()?),
+            (other, _) => return Err(BadConfig::AutoCompactionMode(other.to_owned())),
+        })
+    }
+
+    /// The rule for the state machine; `None` if automatic compaction is disabled.
+    #[doc(hidden)]
+    pub fn retention(self) -> Option<Retention> {
+        match self {
+            Self::Periodic(Duration::ZERO) | Self::Revision(0) => None,
+            Self::Periodic(period) => Some(Retention::Period(period)),
+            Self::Revision(kept) => Some(Retention::Revisions { kept, every: REVISION_EVERY }),
+        }
+    }
+
+    /// The mode and the value in the log. etcd writes a number of revisions as nanoseconds.
+    pub(crate) fn shown(self) -> (&'static str, String) {
+        match self {
+            Self::Periodic(period) => ("periodic", format_duration(period)),
+            Self::Revision(kept) => {
+                ("revision", format_duration(Duration::from_nanos(kept.unsigned_abs())))
+            }
+        }
+    }
+}
+
+impl CompactionSteps {
+    /// Values that are not positive mean the default.
+    pub(crate) fn from_settings(settings: &Settings) -> Self {
+        let versions_max = usize::try_from(settings.int("compaction-batch-limit")).ok();
+        Self {
+            versions_max: versions_max.and_then(NonZeroUsize::new),
+            rest: settings.value("compaction-sleep-interval").positive_duration(),
+        }
+    }
+}

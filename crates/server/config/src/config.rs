@@ -1,0 +1,512 @@
+//! The configuration of a member.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use listen::Keepalive;
+use urls::{Scheme, Url, Urls};
+
+use crate::cluster::{self, ClusterConfig};
+use crate::compaction::{AutoCompaction, CompactionSteps};
+use crate::diagnostics::DiagnosticsConfig;
+use crate::error::Error;
+use crate::flags::{Invocation, Settings, parse};
+use crate::gates::Gates;
+use crate::help::usage;
+use crate::http::HttpConfig;
+use crate::invalid::BadConfig;
+use crate::invalid::ELECTION_MS_MAX;
+use crate::security;
+
+/// The configuration of a member. Its fields are etcd's flags.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// `--name`
+    pub name: String,
+    /// `--data-dir`
+    pub data_dir: PathBuf,
+    /// `--wal-dir`, if it is not inside the data directory.
+    pub wal_dir: Option<PathBuf>,
+    /// `--listen-client-urls`
+    pub listen_client_urls: Urls,
+    /// `--listen-peer-urls`
+    pub listen_peer_urls: Urls,
+    /// `--socket-reuse-port`: whether other processes may listen on the same ports.
+    pub socket_reuse_port: bool,
+    /// `--listen-metrics-urls`, if any.
+    pub listen_metrics_urls: Option<Urls>,
+    /// `--metrics`: whether `/metrics` also shows how long calls take.
+    pub extensive_metrics: bool,
+    /// The flags for profiles and traces.
+    pub diagnostics: DiagnosticsConfig,
+    /// `--advertise-client-urls`
+    pub advertise_client_urls: Urls,
+    /// `--initial-advertise-peer-urls`
+    pub advertise_peer_urls: Urls,
+    /// `--initial-cluster`: names and peer URLs.
+    pub initial_cluster: BTreeMap<String, Urls>,
+    /// `--initial-cluster-state`
+    pub initial_cluster_state: ClusterState,
+    /// `--initial-cluster-token`
+    pub initial_cluster_token: String,
+    /// Discovery, the checks of the cluster, and `--force-new-cluster`.
+    pub cluster: ClusterConfig,
+    /// `--heartbeat-interval`
+    pub heartbeat: Duration,
+    /// `--election-timeout`
+    pub election_timeout: Duration,
+    /// `--initial-election-tick-advance`
+    pub initial_election_tick_advance: bool,
+    /// `--pre-vote`
+    pub pre_vote: bool,
+    /// `--strict-reconfig-check`
+    pub strict_reconfig_check: bool,
+    /// `--max-learners`
+    pub learners_max: usize,
+    /// `--snapshot-count`
+    pub snapshot_count: u64,
+    /// `--max-snapshots`: without effect, and shown in the log.
+    pub snapshots_max: u64,
+    /// `--max-wals`: without effect, and shown in the log.
+    pub wals_max: u64,
+    /// `--snapshot-catchup-entries`
+    pub snapshot_catchup_entries: u64,
+    /// `--auto-compaction-mode` and `--auto-compaction-retention`.
+    pub auto_compaction: AutoCompaction,
+    /// `--compaction-batch-limit` and `--compaction-sleep-interval`.
+    pub compaction_steps: CompactionSteps,
+    /// The feature gate `InitialCorruptCheck`: whether the member compares its data with that of
+    /// the other members before it serves clients.
+    pub initial_corrupt_check: bool,
+    /// The feature gates `LeaseCheckpoint` and `LeaseCheckpointPersist`.
+    pub lease_checkpoints: LeaseCheckpoints,
+    /// The feature gate `FastLeaseKeepAlive`: whether the leader renews a lease without waiting
+    /// until it has applied every committed entry.
+    pub fast_lease_keep_alive: bool,
+    /// The feature gate `PriorityRequest`: whether clients can revoke leases while other writes are
+    /// refused because too many committed entries are not yet applied.
+    pub priority_request: bool,
+    /// The feature gate `SetMemberLocalAddr`: whether connections to other members come from the
+    /// address that this member advertises; see [`local_address`](Self::local_address).
+    pub set_member_local_addr: bool,
+    /// `--quota-backend-bytes`; `None` for no limit.
+    pub quota_bytes: Option<u64>,
+    /// `--bootstrap-defrag-threshold-megabytes`, in bytes: the engine is defragmented at the start
+    /// if this frees at least as much disk space. 0 means never.
+    pub bootstrap_defrag_bytes: u64,
+    /// `--max-txn-ops`
+    pub txn_ops_max: usize,
+    /// `--max-request-bytes`
+    pub request_bytes_max: usize,
+    /// `--max-concurrent-streams`
+    pub concurrent_streams_max: u32,
+    /// `--grpc-keepalive-interval` and `--grpc-keepalive-timeout`.
+    pub keepalive: Keepalive,
+    /// `--watch-progress-notify-interval`
+    pub watch_progress_interval: Duration,
+    /// `--warning-apply-duration`
+    pub warning_apply_duration: Duration,
+    /// `--warning-unary-request-duration`
+    pub warning_request_duration: Duration,
+    /// `--cert-file` and the related flags: the TLS settings for client connections.
+    pub client_tls: tls::Settings,
+    /// `--auto-tls`: whether the member makes a certificate for clients if none is configured.
+    pub client_auto_tls: bool,
+    /// `--peer-cert-file` and the related flags: the TLS settings for peer connections.
+    pub peer_tls: tls::Settings,
+    /// `--peer-auto-tls`: whether the member makes a certificate for peers if none is configured.
+    pub peer_auto_tls: bool,
+    /// `--self-signed-cert-validity`: the validity of certificates that the member makes, in years.
+    pub self_signed_cert_validity: u32,
+    /// The flags for clients that send HTTP requests instead of gRPC calls.
+    pub http: HttpConfig,
+    /// `--auth-token`: the kind of token that users get for their password, with its options.
+    pub auth_token: String,
+    /// `--auth-token-ttl`: how long a simple token is valid after its last use.
+    pub auth_token_ttl: Duration,
+    /// `--bcrypt-cost`: the cost of computing a password's hash.
+    pub bcrypt_cost: u64,
+    /// `--unsafe-no-fsync`
+    pub unsafe_no_fsync: bool,
+    /// `--raft-log`: the name of a part. `None` chooses the default. This also holds for the next
+    /// three fields.
+    pub raft_log: Option<String>,
+    /// `--backend`
+    pub backend: Option<String>,
+    /// `--peer-transport`
+    pub peer_transport: Option<String>,
+    /// `--consensus`
+    pub consensus: Option<String>,
+    /// Whether no flag sets a peer URL. A transport that does not support `http` then uses default
+    /// URLs with its own scheme.
+    pub are_peer_urls_default: bool,
+}
+
+/// Whether the cluster that the flags describe is new or exists already.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterState {
+    /// This member founds the cluster, alone or with others.
+    New,
+    /// This member was added to the existing cluster.
+    Existing,
+}
+
+/// Whether the remaining time of long leases is recorded regularly. If it is not, a new leader
+/// starts these leases again with their whole TTL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseCheckpoints {
+    /// It is not recorded. This is etcd's default.
+    Never,
+    /// It is recorded in the memory of every member, and stored as soon as all members have version
+    /// 3.6.
+    Noted,
+    /// It is stored from the start.
+    Stored,
+}
+
+/// The default size limit of the store.
+const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
+
+/// The default interval of progress responses for watches that ask for them.
+const WATCH_PROGRESS_DEFAULT: Duration = Duration::from_secs(600);
+
+/// The shortest such interval. As in etcd, it also replaces shorter settings.
+pub(crate) const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
+
+/// How long a simple token is valid after its last use, if the flag is 0.
+const AUTH_TOKEN_TTL_DEFAULT: Duration = Duration::from_secs(300);
+
+/// Requests that take longer than this are logged by default.
+const SLOW_REQUEST_DEFAULT: Duration = Duration::from_millis(300);
+
+/// The defaults of Go's gRPC library for pings on idle connections.
+const KEEPALIVE_INTERVAL_DEFAULT: Duration = Duration::from_secs(7_200);
+const KEEPALIVE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
+
+/// The shortest interval of Go's gRPC library. It also replaces shorter settings.
+const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// The longest request. A message contains more than the request, and its length has 32 bits.
+const REQUEST_BYTES_MAX: usize = 1 << 30;
+
+/// The default peer URL.
+const PEER_URL_DEFAULT: &str = "http://localhost:2380";
+
+/// The flags that set peer URLs.
+const PEER_URLS: [&str; 3] = ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"];
+
+impl Config {
+    /// Reads a configuration from flags, without environment variables.
+    ///
+    /// # Errors
+    ///
+    /// When a flag is invalid, or asks for the help or the version.
+    pub fn from_flags<'a>(flags: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
+        match parse(flags.into_iter().map(str::to_owned), []) {
+            Ok(Invocation::Run(settings)) => Ok(Self::from_settings(&settings)?),
+            Ok(Invocation::Help | Invocation::Version) => Err(Error::Usage(usage(&[]))),
+            Err(misuse) => Err(Error::Usage(misuse.to_string())),
+        }
+    }
+
+    /// Reads a configuration from settings.
+    ///
+    /// # Errors
+    ///
+    /// The first invalid setting, in the order in which etcd checks them.
+    #[doc(hidden)]
+    pub fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+        let name = settings.text("name").to_owned();
+        let duration = |flag| settings.value(flag).positive_duration();
+        let protocol = security::protocol(settings)?;
+        let part = |flag| Some(settings.text(flag).to_owned()).filter(|name| !name.is_empty());
+        let config = Self {
+            data_dir: data_dir(settings.text("data-dir"), &name),
+            wal_dir: Some(settings.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Into::into),
+            listen_client_urls: settings.urls("listen-client-urls"),
+            listen_peer_urls: settings.urls("listen-peer-urls"),
+            socket_reuse_port: settings.bool("socket-reuse-port"),
+            listen_metrics_urls: settings.urls_if_any("listen-metrics-urls"),
+            extensive_metrics: settings.text("metrics") == "extensive",
+            diagnostics: DiagnosticsConfig::from_settings(settings)?,
+            advertise_client_urls: settings.urls("advertise-client-urls"),
+            advertise_peer_urls: settings.urls("initial-advertise-peer-urls"),
+            cluster: ClusterConfig::from_settings(settings)?,
+            initial_cluster: cluster::initial_cluster(settings)?,
+            initial_cluster_state: cluster_state(settings.text("initial-cluster-state")),
+            initial_cluster_token: settings.text("initial-cluster-token").to_owned(),
+            heartbeat: Duration::from_millis(settings.uint("heartbeat-interval")),
+            election_timeout: Duration::from_millis(settings.uint("election-timeout")),
+            initial_election_tick_advance: settings.bool("initial-election-tick-advance"),
+            pre_vote: settings.bool("pre-vote"),
+            strict_reconfig_check: settings.bool("strict-reconfig-check"),
+            learners_max: learners_max(settings.int("max-learners"))?,
+            snapshot_count: settings.uint("snapshot-count"),
+            snapshots_max: settings.uint("max-snapshots"),
+            wals_max: settings.uint("max-wals"),
+            snapshot_catchup_entries: settings.uint("snapshot-catchup-entries"),
+            initial_corrupt_check: settings.gates().is_on("InitialCorruptCheck"),
+            lease_checkpoints: lease_checkpoints(settings.gates())?,
+            fast_lease_keep_alive: settings.gates().is_on("FastLeaseKeepAlive"),
+            priority_request: settings.gates().is_on("PriorityRequest"),
+            set_member_local_addr: settings.gates().is_on("SetMemberLocalAddr"),
+            auto_compaction: AutoCompaction::from_settings(settings)?,
+            quota_bytes: quota(settings.int("quota-backend-bytes")),
+            bootstrap_defrag_bytes: bytes(settings.uint("bootstrap-defrag-threshold-megabytes")),
+            txn_ops_max: saturated(settings.uint("max-txn-ops")),
+            request_bytes_max: saturated(settings.uint("max-request-bytes")).min(REQUEST_BYTES_MAX),
+            concurrent_streams_max: saturated_32(settings.uint("max-concurrent-streams")),
+            keepalive: keepalive(settings),
+            watch_progress_interval: watch_progress(duration("watch-progress-notify-interval")),
+            compaction_steps: CompactionSteps::from_settings(settings),
+            warning_apply_duration: duration("warning-apply-duration").unwrap_or_default(),
+            warning_request_duration: duration("warning-unary-request-duration")
+                .unwrap_or(SLOW_REQUEST_DEFAULT),
+            client_tls: security::of_clients(settings, &protocol)?,
+            client_auto_tls: settings.bool("auto-tls"),
+            peer_tls: security::of_peers(settings, &protocol)?,
+            peer_auto_tls: settings.bool("peer-auto-tls"),
+            self_signed_cert_validity: saturated_32(settings.uint("self-signed-cert-validity")),
+            http: HttpConfig::from_settings(settings),
+            auth_token: settings.text("auth-token").to_owned(),
+            auth_token_ttl: token_ttl(settings.uint("auth-token-ttl")),
+            bcrypt_cost: settings.uint("bcrypt-cost"),
+            unsafe_no_fsync: settings.bool("unsafe-no-fsync"),
+            raft_log: part("raft-log"),
+            backend: part("backend"),
+            peer_transport: part("peer-transport"),
+            consensus: part("consensus"),
+            are_peer_urls_default: !PEER_URLS.iter().any(|flag| settings.is_given(flag)),
+            name,
+        };
+        config.check()?;
+        // etcd checks this last, so every other error takes precedence.
+        let is_listed =
+            !settings.is_given("listen-client-urls") || settings.is_given("advertise-client-urls");
+        if is_listed { Ok(config) } else { Err(BadConfig::AdvertiseClientUrls) }
+    }
+
+    /// The same configuration with default peer URLs of this scheme, for a transport that does not
+    /// support `http`.
+    #[doc(hidden)]
+    pub fn with_default_peer_urls(mut self, scheme: Scheme) -> Result<Self, BadConfig> {
+        let urls = Urls::parse(&[format!("{scheme}://localhost:2380")]).expect("the URL is valid");
+        for member in self.initial_cluster.values_mut() {
+            member.clone_from(&urls);
+        }
+        self.advertise_peer_urls.clone_from(&urls);
+        self.listen_peer_urls = urls;
+        self.check()?;
+        Ok(self)
+    }
+
+    fn check(&self) -> Result<(), BadConfig> {
+        let all = [&self.listen_peer_urls, &self.listen_client_urls];
+        let others = self.http.listen_urls.iter().chain(&self.listen_metrics_urls);
+        for urls in all.into_iter().chain(others) {
+            if let Some(url) = urls.iter().find(|url| !url.is_bindable()) {
+                return Err(BadConfig::Listen(url.to_string()));
+            }
+        }
+        let form = "\"host:port\"";
+        check_hosts("--initial-advertise-peer-urls", form, &self.advertise_peer_urls)?;
+        let form = "in the format \"host:port\", \"unix:/path/to/socket\" or \
+                    \"unixs:/path/to/socket\"";
+        check_hosts("--advertise-client-urls", form, &self.advertise_client_urls)?;
+        let (heartbeat_ms, election_ms) = (millis(self.heartbeat), millis(self.election_timeout));
+        if heartbeat_ms == 0 {
+            return Err(BadConfig::NotPositive("--heartbeat-interval"));
+        }
+        if election_ms == 0 {
+            return Err(BadConfig::NotPositive("--election-timeout"));
+        }
+        if heartbeat_ms.saturating_mul(5) > election_ms {
+            return Err(BadConfig::ElectionTooShort { election_ms, heartbeat_ms });
+        }
+        if election_ms > ELECTION_MS_MAX {
+            return Err(BadConfig::ElectionTooLong(election_ms));
+        }
+        self.check_security()?;
+        let mut others = self.http.listen_urls.iter().flat_map(Urls::iter);
+        match others.find(|url| self.listen_client_urls.iter().any(|other| other == *url)) {
+            Some(url) => Err(BadConfig::SameClientUrl(url.to_string())),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a certificate is configured where a URL needs one, and that the schemes are
+    /// supported.
+    fn check_security(&self) -> Result<(), BadConfig> {
+        let makes_some = self.client_auto_tls || self.peer_auto_tls;
+        if makes_some && self.self_signed_cert_validity == 0 {
+            return Err(BadConfig::SelfSignedCertValidity);
+        }
+        let mut peers = self.listen_peer_urls.iter();
+        if self.peer_tls.own.is_none()
+            && !self.peer_auto_tls
+            && let Some(url) = peers.find(|url| url.is_secure())
+        {
+            return Err(BadConfig::NoPeerCertificate(url.address()));
+        }
+        let metrics = || self.listen_metrics_urls.iter().flat_map(Urls::iter);
+        let listening = || {
+            let others = self.http.listen_urls.iter().flat_map(Urls::iter);
+            self.listen_client_urls.iter().chain(others)
+        };
+        let mut urls = listening().chain(self.advertise_client_urls.iter()).chain(metrics());
+        if let Some(url) = urls.find(|url| !url.scheme().is_for_clients()) {
+            return Err(BadConfig::Scheme(url.to_string()));
+        }
+        let has_none = self.client_tls.own.is_none() && !self.client_auto_tls;
+        if has_none && let Some(url) = listening().find(|url| url.is_secure()) {
+            return Err(BadConfig::NoCertificate(url.to_string()));
+        }
+        if has_none && metrics().any(Url::is_secure) {
+            return Err(BadConfig::NoCertificateForMetrics);
+        }
+        Ok(())
+    }
+
+    /// Checks the settings for a transport that always uses TLS. A member without a configured
+    /// certificate makes its own, and no authority has signed it. Peers therefore cannot verify it.
+    #[doc(hidden)]
+    pub fn check_encrypted_peers(&self) -> Result<(), BadConfig> {
+        let peer = &self.peer_tls;
+        if peer.own.is_some() {
+            return Ok(());
+        }
+        if self.self_signed_cert_validity == 0 {
+            return Err(BadConfig::SelfSignedCertValidity);
+        }
+        if peer.trusted.is_some() || peer.asks_clients {
+            let scheme = self.listen_peer_urls.iter().next().map_or(Scheme::Https, Url::scheme);
+            return Err(BadConfig::Part(format!(
+                "--peer-trusted-ca-file and --peer-client-cert-auth need --peer-cert-file: without \
+                 it, members with {scheme}:// URLs use self-signed certificates"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The location of the member's data.
+    #[doc(hidden)]
+    pub fn site(&self) -> datadir::DataLocation<'_> {
+        datadir::DataLocation {
+            root: &self.data_dir,
+            wal_dir: self.wal_dir.as_deref(),
+            skips_syncs: self.unsafe_no_fsync,
+        }
+    }
+
+    /// The peer URLs of all members, including this one.
+    #[doc(hidden)]
+    pub fn peer_urls(&self) -> impl Iterator<Item = &Url> {
+        let named = self.initial_cluster.values().flat_map(Urls::iter);
+        self.listen_peer_urls.iter().chain(self.advertise_peer_urls.iter()).chain(named)
+    }
+
+    /// Whether the peer URLs are etcd's defaults, and no flag sets them.
+    #[doc(hidden)]
+    pub fn has_default_peer_urls(&self) -> bool {
+        self.are_peer_urls_default && self.peer_urls().all(|url| url.as_str() == PEER_URL_DEFAULT)
+    }
+
+    /// The address that connections to other members come from; `None` leaves the choice to the
+    /// system. It is set by the feature gate `SetMemberLocalAddr`.
+    #[must_use]
+    pub fn local_address(&self) -> Option<IpAddr> {
+        self.set_member_local_addr.then(|| infer_local_address(&self.advertise_peer_urls)).flatten()
+    }
+
+    /// How long connecting to a member, or a small request to it, may take. The value is etcd's.
+    #[must_use]
+    pub fn connect_timeout(&self) -> Duration {
+        Duration::from_secs(1) + self.election_timeout
+    }
+
+    /// How long a request may take before it times out.
+    #[must_use]
+    pub fn request_timeout(&self) -> Duration {
+        Duration::from_secs(5) + self.election_timeout * 2
+    }
+}
+
+/// The first address among the advertised peer URLs that other machines can reach, as etcd infers
+/// it. Host names, loopback addresses and unspecified addresses are skipped.
+fn infer_local_address(advertised: &Urls) -> Option<IpAddr> {
+    let mut addresses = advertised.iter().filter_map(|url| url.host().parse::<IpAddr>().ok());
+    addresses.find(|address| !address.to_canonical().is_loopback() && !address.is_unspecified())
+}
+
+fn check_hosts(flag: &'static str, form: &'static str, urls: &Urls) -> Result<(), BadConfig> {
+    match urls.iter().find(|url| !url.is_unix() && url.host().is_empty()) {
+        Some(url) => {
+            let (urls, url) = (urls.to_string(), url.to_string());
+            Err(BadConfig::AdvertiseHost { flag, form, urls, url })
+        }
+        None => Ok(()),
+    }
+}
+
+/// The given directory, or one that is named after the member.
+fn data_dir(given: &str, name: &str) -> PathBuf {
+    if given.is_empty() { format!("{name}.etcd").into() } else { given.into() }
+}
+
+/// The limit in bytes. A negative number means no limit, and 0 means the default.
+fn quota(bytes: i64) -> Option<u64> {
+    if bytes == 0 { Some(QUOTA_BYTES_DEFAULT) } else { u64::try_from(bytes).ok() }
+}
+
+fn learners_max(number: i64) -> Result<usize, BadConfig> {
+    usize::try_from(number).map_err(|_| BadConfig::TooManyLearners)
+}
+
+fn bytes(megabytes: u64) -> u64 {
+    megabytes.saturating_mul(1 << 20)
+}
+
+fn cluster_state(text: &str) -> ClusterState {
+    if text == "existing" { ClusterState::Existing } else { ClusterState::New }
+}
+
+fn token_ttl(seconds: u64) -> Duration {
+    if seconds == 0 { AUTH_TOKEN_TTL_DEFAULT } else { Duration::from_secs(seconds) }
+}
+
+/// If either value is 0, etcd passes neither to its gRPC library. The library then uses its own
+/// defaults, and a minimum for the interval.
+fn keepalive(settings: &Settings) -> Keepalive {
+    let interval = settings.value("grpc-keepalive-interval").positive_duration();
+    let timeout = settings.value("grpc-keepalive-timeout").positive_duration();
+    let usual = (KEEPALIVE_INTERVAL_DEFAULT, KEEPALIVE_TIMEOUT_DEFAULT);
+    let (interval, timeout) = interval.zip(timeout).unwrap_or(usual);
+    Keepalive { interval: interval.max(KEEPALIVE_INTERVAL_MIN), timeout }
+}
+
+fn watch_progress(interval: Option<Duration>) -> Duration {
+    interval.map_or(WATCH_PROGRESS_DEFAULT, |interval| interval.max(WATCH_PROGRESS_MIN))
+}
+
+fn lease_checkpoints(gates: &Gates) -> Result<LeaseCheckpoints, BadConfig> {
+    match (gates.is_on("LeaseCheckpoint"), gates.is_on("LeaseCheckpointPersist")) {
+        (false, false) => Ok(LeaseCheckpoints::Never),
+        (true, false) => Ok(LeaseCheckpoints::Noted),
+        (true, true) => Ok(LeaseCheckpoints::Stored),
+        (false, true) => Err(BadConfig::LeaseCheckpointPersist),
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn saturated(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+fn saturated_32(number: u64) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,132 @@
+//! The settings for profiles and traces.
+
+use ::http::uri::Authority;
+
+use crate::{BadConfig, Settings};
+
+/// The sampling rate at which every call is traced.
+const MILLION: u32 = 1_000_000;
+
+/// The port of a target of gRPC that names none.
+const TARGET_PORT: u16 = 443;
+
+/// Which means to find faults a member offers, beside its log and its metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiagnosticsConfig {
+    /// `--enable-pprof` or `--log-level=debug`: whether `/debug/pprof/` is served.
+    pub profiles: bool,
+    /// `--log-level=debug`: whether `/debug/requests` and `/debug/events` are served.
+    pub call_log: bool,
+    /// `--enable-distributed-tracing`. It needs the feature `distributed-tracing`.
+    pub tracing: Option<TracingConfig>,
+}
+
+/// Where traces are sent, and which.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TracingConfig {
+    /// `--distributed-tracing-address`: the host and the port of the collector, or `unix://` and
+    /// the path of its socket.
+    pub address: String,
+    /// `--distributed-tracing-service-name`
+    pub service_name: String,
+    /// `--distributed-tracing-instance-id`; empty for none.
+    pub instance_id: String,
+    /// `--distributed-tracing-sampling-rate`, for calls whose clients do not decide it.
+    pub samples_per_million: u32,
+}
+
+impl DiagnosticsConfig {
+    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+        let is_debug = settings.text("log-level") == "debug";
+        let is_traced = settings.bool("enable-distributed-tracing");
+        let tracing = is_traced.then(|| TracingConfig::from_settings(settings));
+        Ok(Self {
+            // The level of the log alone does not ask for pages that are not compiled in.
+            profiles: (is_debug && cfg!(feature = "profile")) || settings.bool("enable-pprof"),
+            call_log: is_debug && cfg!(feature = "front-debug"),
+            tracing: tracing.transpose().map_err(BadConfig::Tracing)?,
+        })
+    }
+}
+
+impl TracingConfig {
+    fn from_settings(settings: &Settings) -> Result<Self, String> {
+        let rate = settings.int("distributed-tracing-sampling-rate");
+        let samples_per_million = match u32::try_from(rate) {
+            Ok(rate @ ..=MILLION) => rate,
+            _ if rate < 0 => return Err("tracing sampling rate must be positive".to_owned()),
+            _ => return Err(format!("tracing sampling rate must be less than {MILLION}")),
+        };
+        let address = settings.text("distributed-tracing-address");
+        let address = collector(address).ok_or_else(|| {
+            format!(
+                "--distributed-tracing-address {address:?} must be \"host:port\", \
+                 \"dns:///host:port\" or \"unix:///path\""
+            )
+        })?;
+        Ok(Self {
+            address,
+            service_name: settings.text("distributed-tracing-service-name").to_owned(),
+            instance_id: settings.text("distributed-tracing-instance-id").to_owned(),
+            samples_per_million,
+        })
+    }
+}
+
+/// The address that a target of gRPC stands for. Returns `None` if the target is malformed, or
+/// names a DNS server of its own.
+fn collector(target: &str) -> Option<String> {
+    host_and_port(target).or_else(|| {
+        let (scheme, rest) = target.split_once(':')?;
+        // After two slashes comes the name of a server, which must be empty.
+        let path = rest
+            .strip_prefix("//")
+            .map_or(Some(rest), |path| path.starts_with('/').then_some(path));
+        let path = path.filter(|path| !path.is_empty())?;
+        match scheme {
+            "dns" | "passthrough" => host_and_port(path.strip_prefix('/').unwrap_or(path)),
+            "unix" => Some(format!("unix://{path}")),
+            "unix-abstract" => Some(format!("unix://\0{path}")),
+            _ => None,
+        }
+    })
+}
+
+fn host_and_port(text: &str) -> Option<String> {
+    // In Go, an address without a host is on this machine.
+    let host = if text.starts_with(':') { "localhost" } else { "" };
+    let address: Authority = format!("{host}{text}").parse().ok()?;
+    match address.port() {
+        Some(_) => Some(address.to_string()),
+        None => (address.host() == text).then(|| format!("{text}:{TARGET_PORT}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::collector;
+
+    #[test]
+    fn the_collector_is_a_target_of_grpc() {
+        for (target, address) in [
+            ("a:1", Some("a:1")),
+            (":1", Some("localhost:1")),
+            ("a", Some("a:443")),
+            ("dns:///a:1", Some("a:1")),
+            ("dns:a:1", Some("a:1")),
+            ("dns:///[::1]", Some("[::1]:443")),
+            ("passthrough:///a:1", Some("a:1")),
+            ("unix:///run/a.sock", Some("unix:///run/a.sock")),
+            ("unix:/run/a.sock", Some("unix:///run/a.sock")),
+            ("unix:a.sock", Some("unix://a.sock")),
+            ("unix-abstract:a", Some("unix://\0a")),
+            ("unix://run/a.sock", None),
+            ("dns://server/a:1", None),
+            ("http://a:1", None),
+            ("a:port", None),
+            ("", None),
+        ] {
+            assert_eq!(collector(target).as_deref(), address, "{target}");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The errors of a member. They are here because [`Config::from_flags`](crate::Config::from_flags)
+//! returns them.
+
+use std::path::PathBuf;
+
+use lifecycle::Ending;
+use listen::BindError;
+use state::Halt;
+
+use crate::invalid::BadConfig;
+
+/// What an operator can do about a member whose log is outdated.
+pub const OUTDATED_REMEDY: &str = "it may have forgotten its votes, so start it with its newest \
+     data directory or with --auto-repair, or remove it from the cluster and add it again with an \
+     empty data directory; if it was just restored from a snapshot, stop all members of the old \
+     cluster instead, and start it again";
+
+/// What an operator can do when a journal has lost acknowledged entries.
+pub const LOSS_REMEDY: &str = "stop all members of this cluster; to keep their data, run \
+     etcdutl snapshot save --data-dir on each directory, and restore the file with the highest \
+     revision under a new name with etcdutl snapshot restore --journal --journal-cluster; to \
+     accept the loss, remove the data directories of all members and start them again";
+
+/// Why a member does not start, or why it ended. The message is one line, with etcd's words where
+/// etcd has some.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The configuration is invalid.
+    #[error(transparent)]
+    Config(#[from] BadConfig),
+    /// The member cannot found or join its cluster.
+    #[error("{0}")]
+    Bootstrap(String),
+    /// The data directory cannot be used.
+    #[error("{0}")]
+    DataDir(String),
+    /// The member has ended.
+    #[error("{}", describe(.0))]
+    Ended(Ending),
+    /// The engine cannot be used.
+    #[error("{0}")]
+    Engine(backend::Fault),
+    /// The member's data differs from that of the other members.
+    #[error("{0}")]
+    Inconsistent(String),
+    /// Another process uses this file.
+    #[error("{} is in use by another process", .0.display())]
+    InUse(PathBuf),
+    /// The member cannot listen on an address.
+    #[error("{}", BindError { address: address.clone(), error: error.clone() })]
+    Listen {
+        /// The kind of network and the address: host and port, or a path.
+        address: String,
+        /// The error of the operating system.
+        error: String,
+    },
+    /// An output of the log cannot be opened.
+    #[error("{0}")]
+    Log(String),
+    /// The raft log cannot be used.
+    #[error("{0}")]
+    Raftlog(raftlog::Fault),
+    /// The operating system rejects an operation that every member needs.
+    #[error("{0}")]
+    System(String),
+    /// The files with certificates or keys cannot be used.
+    #[error("{0}")]
+    Tls(tls::Error),
+    /// The flags cannot be read, or do not ask for a member.
+    #[error("{0}")]
+    Usage(String),
+}
+
+fn describe(ending: &Ending) -> String {
+    if ending.is_outdated() {
+        format!("{ending}; {OUTDATED_REMEDY}")
+    } else if ending.is_journal_loss() {
+        format!("{ending}; {LOSS_REMEDY}")
+    } else {
+        ending.to_string()
+    }
+}
+
+impl From<datadir::Error> for Error {
+    fn from(error: datadir::Error) -> Self {
+        match error {
+            datadir::Error::DataDir(text) => Self::DataDir(text),
+            datadir::Error::Engine(fault) => Self::Engine(fault),
+            datadir::Error::InUse(path) => Self::InUse(path),
+            datadir::Error::Raftlog(fault) => Self::Raftlog(fault),
+            datadir::Error::Unavailable(unavailable) => Self::Config(unavailable.into()),
+        }
+    }
+}
+
+impl From<BindError> for Error {
+    fn from(BindError { address, error }: BindError) -> Self {
+        Self::Listen { address, error }
+    }
+}
+
+impl From<Halt> for Error {
+    fn from(halt: Halt) -> Self {
+        datadir::Error::from(halt).into()
+    }
+}

@@ -1,0 +1,394 @@
+//! Reads `--config-file`: YAML or JSON, whose keys are the names of flags. Some flags have their
+//! keys in sections. The errors have etcd's words, which name types of Go.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+
+use crate::former::FormerFlag;
+use crate::table::{Flag, find};
+use crate::value::SettingType;
+use crate::yaml::{Yaml, parse};
+
+/// What a configuration file sets.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct ConfigFile {
+    /// Flags and their values, as a user would write them on the command line.
+    pub(crate) values: Vec<(&'static str, String)>,
+    /// Flags of earlier versions of etcd, and their values.
+    pub(crate) former: Vec<(FormerFlag, String)>,
+    /// The common names that client certificates may have. No flag sets them.
+    pub(crate) client_common_names: Vec<String>,
+    /// Keys that do not exist.
+    pub(crate) unknown: Vec<String>,
+}
+
+/// A section, whose keys have other names than their flags.
+struct Section {
+    /// The section's key, after those of the sections around it and a dot.
+    name: &'static str,
+    /// etcd's name for the type of the section.
+    go_type: &'static str,
+    /// Each key with its flag.
+    keys: &'static [(&'static str, &'static str)],
+}
+
+const CLIENTS: &str = "client-transport-security";
+
+const SECTIONS: [Section; 7] = [
+    Section {
+        name: CLIENTS,
+        go_type: "embed.securityConfig",
+        keys: &[
+            ("allowed-cn", CLIENT_COMMON_NAMES),
+            ("allowed-hostname", "client-cert-allowed-hostname"),
+            ("auto-tls", "auto-tls"),
+            ("cert-file", "cert-file"),
+            ("client-cert-auth", "client-cert-auth"),
+            ("client-cert-file", "client-cert-file"),
+            ("client-key-file", "client-key-file"),
+            ("key-file", "key-file"),
+            ("trusted-ca-file", "trusted-ca-file"),
+        ],
+    },
+    Section {
+        name: "discovery-config",
+        go_type: "v3discovery.DiscoveryConfig",
+        keys: &[("token", "discovery-token")],
+    },
+    Section {
+        name: "discovery-config.client",
+        go_type: "clientv3.ConfigSpec",
+        keys: &[
+            ("dial-timeout", "discovery-dial-timeout"),
+            ("endpoints", "discovery-endpoints"),
+            ("keepalive-time", "discovery-keepalive-time"),
+            ("keepalive-timeout", "discovery-keepalive-timeout"),
+            ("request-timeout", "discovery-request-timeout"),
+        ],
+    },
+    Section {
+        name: "discovery-config.client.auth",
+        go_type: "clientv3.AuthConfig",
+        keys: &[("password", "discovery-password"), ("username", "discovery-user")],
+    },
+    Section {
+        name: "discovery-config.client.secure",
+        go_type: "clientv3.SecureConfig",
+        keys: &[
+            ("cacert", "discovery-cacert"),
+            ("cert", "discovery-cert"),
+            ("insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+            ("insecure-transport", "discovery-insecure-transport"),
+            ("key", "discovery-key"),
+        ],
+    },
+    Section {
+        name: "peer-transport-security",
+        go_type: "embed.securityConfig",
+        keys: &[
+            ("allowed-cn", "peer-cert-allowed-cn"),
+            ("allowed-hostname", "peer-cert-allowed-hostname"),
+            ("auto-tls", "peer-auto-tls"),
+            ("cert-file", "peer-cert-file"),
+            ("client-cert-auth", "peer-client-cert-auth"),
+            ("client-cert-file", "peer-client-cert-file"),
+            ("client-key-file", "peer-client-key-file"),
+            ("key-file", "peer-key-file"),
+            ("skip-client-san-verification", "peer-skip-client-san-verification"),
+            ("trusted-ca-file", "peer-trusted-ca-file"),
+        ],
+    },
+    Section {
+        name: "socket-options",
+        go_type: "transport.SocketOpts",
+        keys: &[("reuse-address", "socket-reuse-address"), ("reuse-port", "socket-reuse-port")],
+    },
+];
+
+/// Stands for the setting that has a key, but no flag.
+const CLIENT_COMMON_NAMES: &str = "";
+
+/// Flags that have no key in etcd. `cert-file` and others have one in a section only.
+const WITHOUT_KEY: [&str; 7] = [
+    "client-crl-file",
+    "config-file",
+    "discovery-fallback",
+    "peer-crl-file",
+    "raft-read-timeout",
+    "raft-write-timeout",
+    "version",
+];
+
+/// Flags whose values are lists in the file.
+const LISTS: [&str; 7] = [
+    CLIENT_COMMON_NAMES,
+    "cipher-suites",
+    "client-cert-allowed-hostname",
+    "discovery-endpoints",
+    "log-outputs",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+];
+
+/// Flags whose value in the file stays at its default if it is empty.
+const NEVER_EMPTY: [&str; 2] = ["cors", "host-whitelist"];
+
+impl ConfigFile {
+    /// Reads a file.
+    pub(crate) fn read(path: &str) -> Result<Self, String> {
+        let failed =
+            |step: &str, error: io::Error| format!("{step} {path}: {}", go::system_words(&error));
+        let mut bytes = Vec::new();
+        let mut file = File::open(path).map_err(|error| failed("open", error))?;
+        file.read_to_end(&mut bytes).map_err(|error| failed("read", error))?;
+        Self::parse(&bytes)
+    }
+
+    fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let syntax = |error: String| format!("error converting YAML to JSON: {error}");
+        let entries = match parse(&decode(bytes).map_err(syntax)?).map_err(syntax)? {
+            Yaml::Map(entries) => entries,
+            Yaml::Null => BTreeMap::new(),
+            other => {
+                let what = word(&other);
+                return Err(mismatch(what, "value of type embed.configYAML"));
+            }
+        };
+        let mut file = Self::default();
+        for (key, value) in entries {
+            match SECTIONS.iter().find(|section| same(section.name, &key)) {
+                Some(section) => file.take_section("configYAML", section, value)?,
+                None => match top_level(&key) {
+                    Some(flag) => file.take(flag, &place(flag), value)?,
+                    None => match former(&key, &value) {
+                        Some(setting) => file.former.push(setting),
+                        None => file.unknown.push(key),
+                    },
+                },
+            }
+        }
+        Ok(file)
+    }
+
+    /// `parent` is etcd's name for the structure that contains the section.
+    fn take_section(&mut self, parent: &str, section: &Section, value: Yaml) -> Result<(), String> {
+        let (name, go_type) = (section.name, section.go_type);
+        let owner = if name.ends_with("-security") { "configJSON" } else { "Config" };
+        let entries = match value {
+            Yaml::Map(entries) => entries,
+            Yaml::Null => return Ok(()),
+            other => {
+                let field = format!("struct field {parent}.{owner}.{name} of type {go_type}");
+                return Err(mismatch(word(&other), &field));
+            }
+        };
+        let go_struct = go_type.rsplit('.').next().unwrap_or(go_type);
+        for (key, value) in entries {
+            match section.keys.iter().find(|(known, _)| same(known, &key)) {
+                Some((known, flag)) => {
+                    self.take(flag, &format!("{go_struct}.{owner}.{name}.{known}"), value)?;
+                }
+                // The addresses in certificates of clients are never compared with those of the
+                // clients, so this server always skips what the key skips.
+                None if name == CLIENTS && same("skip-client-san-verification", &key) => {}
+                None => {
+                    let path = format!("{name}.{key}");
+                    match SECTIONS.iter().find(|inner| same(inner.name, &path)) {
+                        Some(inner) => self.take_section(go_struct, inner, value)?,
+                        None => self.unknown.push(path),
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the value of a flag. `place` is the name of the field in etcd's structures.
+    fn take(&mut self, flag: &'static str, place: &str, value: Yaml) -> Result<(), String> {
+        let wrong = |what: String, go_type: &str| {
+            mismatch(&what, &format!("struct field {place} of type {go_type}"))
+        };
+        if LISTS.contains(&flag) {
+            let items = match value {
+                Yaml::List(items) => items.into_iter().map(|item| match item {
+                    Yaml::Text(text) => Ok(text),
+                    Yaml::Null => Ok(String::new()),
+                    other => Err(wrong(word(&other).to_owned(), "string")),
+                }),
+                Yaml::Null => return Ok(()),
+                other => return Err(wrong(word(&other).to_owned(), "[]string")),
+            };
+            let items = items.collect::<Result<Vec<_>, _>>()?;
+            if flag == CLIENT_COMMON_NAMES {
+                self.client_common_names = items;
+            } else if !items.is_empty() {
+                self.values.push((flag, items.join(",")));
+            }
+            return Ok(());
+        }
+        let row = find(flag).expect("the tables name flags that exist");
+        let text = text(row, &value).map_err(|what| wrong(what, go_type(row)))?;
+        self.values.extend(text.map(|text| (flag, text)));
+        Ok(())
+    }
+}
+
+/// The flag whose key this is. Like Go's JSON library, this ignores case.
+fn top_level(key: &str) -> Option<&'static str> {
+    let has_key = |flag: &&str| {
+        let mut elsewhere = SECTIONS.iter().flat_map(|section| section.keys);
+        !WITHOUT_KEY.contains(flag) && !elsewhere.any(|(_, known)| known == flag)
+    };
+    let flag = find(key).or_else(|| find(&key.to_lowercase()));
+    flag.map(|flag| flag.name).filter(has_key)
+}
+
+/// The flag of an earlier version whose key this is, and its value. etcd 3.7 ignores such keys, so
+/// a value that does not fit is no error: its key counts as unknown.
+fn former(key: &str, value: &Yaml) -> Option<(FormerFlag, String)> {
+    let former = FormerFlag::of_key(key)?;
+    let given = match (former.gate, value) {
+        (Some(_), Yaml::Bool(is_on)) => is_on.to_string(),
+        (Some(_), _) => return None,
+        (None, _) => {
+            let flag = find(former.flag)?;
+            text(flag, value).ok().flatten().filter(|given| flag.kind.parse(given).is_ok())?
+        }
+    };
+    Some((former, given))
+}
+
+fn same(a: &str, b: &str) -> bool {
+    a.eq_ignore_ascii_case(b)
+}
+
+/// The value as a user would write it on the command line, or `None` if the default holds. The
+/// error says what the value is instead of the expected type.
+fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, String> {
+    let keeps_default =
+        matches!(flag.kind, SettingType::Gates | SettingType::OneOf(_) | SettingType::Urls)
+            || NEVER_EMPTY.contains(&flag.name);
+    Ok(match (flag.kind, value) {
+        (_, Yaml::Null) => None,
+        (SettingType::Bool, Yaml::Bool(value)) => Some(value.to_string()),
+        (SettingType::Bool, other) => return Err(word(other).to_owned()),
+        (
+            SettingType::Duration | SettingType::Int | SettingType::Uint | SettingType::Uint32,
+            value,
+        ) => Some(number(flag, value)?).filter(|text| !is_validity_of_zero(flag, text)),
+        (_, Yaml::Text(text)) if text.is_empty() && keeps_default => None,
+        // In a file, etcd accepts every value of `v2-deprecation`, the only flag of this kind.
+        (SettingType::SomeOf(words), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
+            words.first().map(|word| (*word).to_owned())
+        }
+        (_, Yaml::Text(text)) => Some(text.clone()),
+        (_, other) => return Err(word(other).to_owned()),
+    })
+}
+
+/// In a file, etcd takes certificates that are valid for no time as those of one year.
+fn is_validity_of_zero(flag: &Flag, text: &str) -> bool {
+    flag.name == "self-signed-cert-validity" && text == "0"
+}
+
+/// A number of the flag's kind. It may be in quotes, although etcd refuses that: the quotes cannot
+/// mean anything else. A duration is a number of nanoseconds.
+fn number(flag: &Flag, value: &Yaml) -> Result<String, String> {
+    let number = match value {
+        Yaml::Number(number) => number,
+        Yaml::Text(text) if go::parse_int(text, go::Base::Ten).is_ok() => text,
+        other => return Err(word(other).to_owned()),
+    };
+    let text =
+        if flag.kind == SettingType::Duration { format!("{number}ns") } else { number.clone() };
+    match flag.kind.parse(&text) {
+        Ok(_) => Ok(text),
+        Err(_) => Err(format!("number {number}")),
+    }
+}
+
+/// The field of a flag in etcd's structures.
+fn place(flag: &str) -> String {
+    const OF_FILES: [&str; 8] = [
+        "advertise-client-urls",
+        "cors",
+        "feature-gates",
+        "host-whitelist",
+        "initial-advertise-peer-urls",
+        "listen-client-http-urls",
+        "listen-client-urls",
+        "listen-peer-urls",
+    ];
+    let owner = if OF_FILES.contains(&flag) { "configJSON" } else { "Config" };
+    format!("configYAML.{owner}.{flag}")
+}
+
+fn go_type(flag: &Flag) -> &'static str {
+    match (flag.kind, flag.name) {
+        (_, "quota-backend-bytes") => "int64",
+        (_, "snapshot-count" | "snapshot-catchup-entries") => "uint64",
+        (SettingType::Bool, _) => "bool",
+        (SettingType::Duration, _) => "time.Duration",
+        (SettingType::Int, _) => "int",
+        (SettingType::Uint, _) => "uint",
+        (SettingType::Uint32, _) => "uint32",
+        (
+            SettingType::Gates
+            | SettingType::OneOf(_)
+            | SettingType::Origins
+            | SettingType::SomeOf(_)
+            | SettingType::Text
+            | SettingType::Urls,
+            _,
+        ) => "string",
+    }
+}
+
+fn mismatch(what: &str, target: &str) -> String {
+    format!(
+        "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {what} into Go \
+         {target}"
+    )
+}
+
+/// The kind of a value, as Go's JSON library names it.
+fn word(value: &Yaml) -> &'static str {
+    match value {
+        Yaml::Null => "null",
+        Yaml::Bool(_) => "bool",
+        Yaml::List(_) => "array",
+        Yaml::Map(_) => "object",
+        Yaml::Number(_) => "number",
+        Yaml::Text(_) => "string",
+    }
+}
+
+/// The text of a file in UTF-8, or in UTF-16 with a byte-order mark, as Windows saves it.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    let wide = |unit: fn([u8; 2]) -> u16, bytes: &[u8]| {
+        let (units, rest) = bytes.as_chunks::<2>();
+        let units: Vec<u16> = units.iter().map(|bytes| unit(*bytes)).collect();
+        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => {
+            wide(u16::from_le_bytes, rest).ok_or("yaml: incomplete UTF-16 surrogate pair")?
+        }
+        [0xfe, 0xff, rest @ ..] => {
+            wide(u16::from_be_bytes, rest).ok_or("yaml: incomplete UTF-16 surrogate pair")?
+        }
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
+            String::from_utf8(rest.to_vec()).map_err(|_| "yaml: invalid leading UTF-8 octet")?
+        }
+    };
+    let is_allowed = |c: char| !c.is_control() || "\t\n\r\u{85}".contains(c);
+    if text.chars().all(is_allowed) {
+        Ok(text)
+    } else {
+        Err("yaml: control characters are not allowed".to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests;

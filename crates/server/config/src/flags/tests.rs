@@ -1,0 +1,338 @@
+use std::collections::BTreeSet;
+
+use super::{Invocation, Misuse, Remark, Settings, parse};
+use crate::former::FormerFlag;
+use crate::help;
+use crate::table::FLAGS;
+use crate::tests::settings;
+
+fn try_settings(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Misuse> {
+    let arguments = arguments.iter().map(|text| (*text).to_owned());
+    let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    match parse(arguments, variables)? {
+        Invocation::Run(settings) => Ok(settings),
+        other => panic!("asked for {other:?}"),
+    }
+}
+
+fn refusal(arguments: &[&str], variables: &[(&str, &str)]) -> Misuse {
+    try_settings(arguments, variables).expect_err("it is misused")
+}
+
+#[test]
+fn flags_are_written_in_many_ways() {
+    for arguments in [
+        &["--name=a"][..],
+        &["-name=a"],
+        &["--name", "a"],
+        &["-name", "a"],
+        &["--name", "b", "--name", "a"],
+        &["--name=a", "--"],
+    ] {
+        let settings = settings(arguments);
+        assert_eq!(settings.text("name"), "a", "{arguments:?}");
+        assert!(settings.is_given("name") && !settings.is_given("data-dir"));
+    }
+    let gates = ["--feature-gates=LeaseCheckpoint=1", "--feature-gates=LeaseCheckpointPersist=1"];
+    let gates = settings(&gates);
+    let is_on = |name| gates.gates().is_on(name);
+    assert!(is_on("LeaseCheckpoint") && is_on("LeaseCheckpointPersist"));
+    let value = settings(&["--initial-cluster", "a=b"]);
+    assert_eq!(value.text("initial-cluster"), "a=b", "only the first = counts");
+}
+
+#[test]
+fn flags_of_earlier_versions_set_the_flags_that_replace_them() {
+    let of_kubeadm = settings(&[
+        "--experimental-initial-corrupt-check=true",
+        "--experimental-watch-progress-notify-interval=5s",
+        "--experimental-enable-lease-checkpoint",
+    ]);
+    let gates = of_kubeadm.gates();
+    assert!(gates.is_on("InitialCorruptCheck") && gates.is_on("LeaseCheckpoint"));
+    let interval = of_kubeadm.value("watch-progress-notify-interval").positive_duration();
+    assert_eq!(interval.map(|interval| interval.as_secs()), Some(5));
+
+    let variable = [("ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED", "true")];
+    let by_variable = try_settings(&[], &variable).expect("the variable is known");
+    assert!(by_variable.gates().is_on("CompactHashCheck"));
+    assert!(matches!(by_variable.remarks[..], [Remark::Former { .. }]));
+
+    let wrong = refusal(&["--experimental-initial-corrupt-check=maybe"], &[]).to_string();
+    assert!(wrong.contains("\"maybe\" for -experimental-initial-corrupt-check"), "{wrong}");
+    for former in FormerFlag::all() {
+        assert!(FLAGS.iter().any(|flag| flag.name == former.flag), "{former:?}");
+        if let Some(gate) = former.gate {
+            assert!(settings(&[&format!("--{}", former.name())]).gates().is_on(gate));
+        }
+    }
+}
+
+#[test]
+fn the_log_flags_of_etcd_3_4_are_accepted() {
+    for (arguments, level) in [
+        (&["--debug"][..], "debug"),
+        (&["--debug=false"], "info"),
+        (&["--log-level=warn", "--debug"], "warn"),
+        (&["--log-package-levels", "etcdserver=DEBUG"], "info"),
+        (&["--log-package-levels=etcdserver=DEBUG", "--debug"], "debug"),
+    ] {
+        let read = settings(arguments);
+        assert_eq!(read.text("log-level"), level, "{arguments:?}");
+        assert!(!read.remarks.is_empty(), "{arguments:?}");
+    }
+    for wrong in ["--debug=maybe", "--log-package-levels"] {
+        assert!(matches!(refusal(&[wrong], &[]), Misuse::Syntax(_)), "{wrong}");
+    }
+}
+
+#[test]
+fn keys_of_earlier_versions_count_unless_newer_keys_replace_them() {
+    let folder = tempfile::tempdir().expect("a folder can be made");
+    let path = folder.path().join("etcd.yaml");
+    let text = "\
+experimental-initial-corrupt-check: true
+experimental-enable-lease-checkpoint: true
+feature-gates: LeaseCheckpoint=false
+experimental-watch-progress-notify-interval: 5000000000
+experimental-corrupt-check-time: 5000000000
+corrupt-check-time: 7000000000
+experimental-snapshot-catch-up-entries: 10
+experimental-compaction-batch-limit: many
+";
+    std::fs::write(&path, text).expect("the file is writable");
+    let read = settings(&[&format!("--config-file={}", path.display())]);
+    assert!(read.gates().is_on("InitialCorruptCheck") && !read.gates().is_on("LeaseCheckpoint"));
+    let seconds = |name: &str| read.value(name).positive_duration().map(|time| time.as_secs());
+    assert_eq!(seconds("watch-progress-notify-interval"), Some(5));
+    assert_eq!(seconds("corrupt-check-time"), Some(7));
+    assert!(read.is_given("snapshot-catchup-entries"));
+    let misfit = Remark::UnknownKey("experimental-compaction-batch-limit".to_owned());
+    assert!(read.remarks.contains(&misfit));
+}
+
+#[test]
+fn an_outdated_etcd_is_allowed_only_by_its_flag() {
+    let is_allowed = |flags: &[&str]| {
+        let config = crate::Config::from_flags(flags.iter().copied());
+        config.expect("the flags are valid").cluster.allow_outdated_etcd
+    };
+    assert!(!is_allowed(&[]));
+    assert!(is_allowed(&["--unsafe-allow-outdated-etcd"]));
+}
+
+#[test]
+fn switches_need_no_value() {
+    assert!(settings(&["--pre-vote=true"]).bool("pre-vote"));
+    assert!(settings(&["--unsafe-no-fsync"]).bool("unsafe-no-fsync"));
+    assert!(!settings(&["-pre-vote=false"]).bool("pre-vote"));
+    // The argument after a switch is not its value.
+    assert_eq!(
+        refusal(&["--pre-vote", "false"], &[]),
+        Misuse::Refused("\"false\" is not a valid flag".to_owned())
+    );
+}
+
+#[test]
+fn go_would_complain_in_these_words() {
+    for (arguments, text) in [
+        (&["--nonsense"][..], "flag provided but not defined: -nonsense"),
+        (&["-x=1"], "flag provided but not defined: -x"),
+        (
+            &["--experimental-max-learners=2"],
+            "flag provided but not defined: -experimental-max-learners",
+        ),
+        (&["--name"], "flag needs an argument: -name"),
+        (&["---name=a"], "bad flag syntax: ---name=a"),
+        (&["--=a"], "bad flag syntax: --=a"),
+        (&["--max-txn-ops=x"], "invalid value \"x\" for flag -max-txn-ops: parse error"),
+        (&["--max-txn-ops=-1"], "invalid value \"-1\" for flag -max-txn-ops: parse error"),
+        (&["--pre-vote=maybe"], "invalid boolean value \"maybe\" for -pre-vote: parse error"),
+        (
+            &["--feature-gates=Nonsense=true"],
+            "invalid value \"Nonsense=true\" for flag -feature-gates: unrecognized feature gate: \
+             Nonsense",
+        ),
+        (
+            &["--initial-cluster-state=old"],
+            "invalid value \"old\" for flag -initial-cluster-state: invalid value",
+        ),
+    ] {
+        assert_eq!(refusal(arguments, &[]), Misuse::Syntax(text.to_owned()));
+    }
+    assert_eq!(refusal(&["run"], &[]), Misuse::Refused("\"run\" is not a valid flag".to_owned()));
+}
+
+#[test]
+fn variables_stand_in_for_flags() {
+    let variables = [
+        ("ETCD_MAX_TXN_OPS", "7"),
+        ("ETCD_DATA_DIR", ""),
+        ("ETCD_VERSION", "v3"),
+        ("ETCD_NONSENSE", "1"),
+        ("PATH", "/bin"),
+    ];
+    let settings = try_settings(&["--name=from-flag"], &variables).expect("the flags are valid");
+    assert_eq!(settings.text("name"), "from-flag");
+    assert_eq!(settings.uint("max-txn-ops"), 7);
+    assert!(!settings.is_given("data-dir"), "an empty variable sets nothing");
+    let owned = |text: &str| text.to_owned();
+    assert_eq!(
+        settings.remarks,
+        [
+            Remark::SpecialVariable { name: owned("ETCD_VERSION"), value: owned("v3") },
+            Remark::UsedVariable { name: owned("ETCD_MAX_TXN_OPS"), value: owned("7") },
+            Remark::UnknownVariable(owned("ETCD_NONSENSE=1")),
+        ]
+    );
+    for value in ["other", ""] {
+        let variables = [("ETCD_MAX_TXN_OPS", "x"), ("ETCD_NAME", value)];
+        let shadowed = refusal(&["--name=from-flag"], &variables);
+        assert_eq!(shadowed, Misuse::Shadowed(owned("ETCD_NAME")));
+    }
+    assert_eq!(
+        refusal(&[], &[("ETCD_MAX_TXN_OPS", "x")]),
+        Misuse::Refused("invalid value \"x\" for ETCD_MAX_TXN_OPS: parse error".to_owned())
+    );
+}
+
+/// Writes a configuration file, and reads the settings with `--config-file` and these arguments.
+fn of_file(text: &str, arguments: &[&str]) -> Result<Settings, Misuse> {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let path = folder.path().join("etcd.yml");
+    std::fs::write(&path, text).expect("it can be written");
+    let file = format!("--config-file={}", path.display());
+    let variables = [("ETCD_NAME", "variable"), ("ETCD_NONSENSE", "1"), ("ETCD_CONFIG_FILE", "x")];
+    try_settings(&[&[file.as_str()], arguments].concat(), &variables)
+}
+
+#[test]
+fn a_file_replaces_all_flags_and_variables() {
+    let text = "listen-client-urls: http://127.0.0.1:1\nmax-wals: 7\nproxy: 'off'\n";
+    let read = of_file(text, &["--name=flag", "--force", "--pre-vote=false"]);
+    let read = read.expect("the file is valid");
+    assert_eq!((read.text("name"), read.bool("pre-vote")), ("default", true));
+    assert_eq!(read.urls("listen-client-urls").to_string(), "http://127.0.0.1:1");
+    let config = crate::Config::from_settings(&read).expect("etcd advertises its default URL");
+    assert_eq!(config.advertise_client_urls.to_string(), "http://localhost:2379");
+    let [ignored, file, key, idle] = &read.remarks[..] else { panic!("{:?}", read.remarks) };
+    assert_eq!(*ignored, Remark::IgnoredFlag("force".to_owned()));
+    assert!(matches!(file, Remark::File(path) if path.ends_with("/etcd.yml")), "{file:?}");
+    assert_eq!(*key, Remark::UnknownKey("proxy".to_owned()));
+    let why = "files of the raft log are deleted as soon as they are not needed";
+    let setting = "max-wals in --config-file".to_owned();
+    assert_eq!(*idle, Remark::Idle { setting, why });
+    assert!(matches!(of_file("", &["--no-such-flag"]), Err(Misuse::Syntax(_))));
+}
+
+#[test]
+fn wrong_files_are_refused_in_etcds_words() {
+    for (text, words) in [
+        ("initial-cluster-state: old", "unexpected clusterState \"old\""),
+        ("feature-gates: Nonsense=true", "unrecognized feature gate: Nonsense"),
+        (
+            "listen-peer-urls: 127.0.0.1",
+            "unexpected error setting up listen-peer-urls: URL scheme must be http, https, unix, \
+             or unixs: 127.0.0.1",
+        ),
+    ] {
+        let error = of_file(text, &[]).expect_err(text);
+        assert_eq!(error, Misuse::Refused(words.to_owned()), "{text}");
+    }
+    let missing = Misuse::Refused("open /no/such/file: no such file or directory".to_owned());
+    assert_eq!(refusal(&["--config-file=/no/such/file"], &[]), missing);
+    assert_eq!(refusal(&[], &[("ETCD_CONFIG_FILE", "/no/such/file")]), missing);
+    let folder = Misuse::Refused("read /: is a directory".to_owned());
+    assert_eq!(refusal(&["--config-file=/"], &[]), folder);
+}
+
+#[test]
+fn settings_without_effect_are_named() {
+    let gate = "--feature-gates=TxnModeWriteWithSharedBuffer=false";
+    let flags = ["--backend-bbolt-freelist-type=map", gate];
+    let read = try_settings(&flags, &[("ETCD_MEMORY_MLOCK", "true")]).expect("the flags are valid");
+    let idle = |remark: &Remark| match remark {
+        Remark::Idle { setting, .. } => Some(setting.clone()),
+        _ => None,
+    };
+    let named: Vec<String> = read.remarks.iter().filter_map(idle).collect();
+    assert_eq!(named, ["--backend-bbolt-freelist-type", "ETCD_MEMORY_MLOCK", gate]);
+}
+
+#[test]
+fn an_empty_list_of_urls_changes_nothing() {
+    let peers = |arguments: &[&str]| {
+        let settings = settings(arguments);
+        assert!(settings.is_given("listen-peer-urls"));
+        settings.urls("listen-peer-urls").to_string()
+    };
+    assert_eq!(peers(&["--listen-peer-urls="]), "http://localhost:2380");
+    assert_eq!(
+        peers(&["--listen-peer-urls=http://127.0.0.1:1", "--listen-peer-urls", ""]),
+        "http://127.0.0.1:1"
+    );
+}
+
+#[test]
+fn flags_that_ask_for_nothing_are_accepted() {
+    assert!(try_settings(&["--memory-mlock=false", "--cors=*"], &[]).is_ok());
+    // etcd ignores this flag, too.
+    let ignored = settings(&["--force=x", "--force", "--name=a"]);
+    assert_eq!(ignored.remarks, [1, 2].map(|_| Remark::IgnoredFlag("force".to_owned())));
+    assert_eq!(ignored.text("name"), "a");
+}
+
+#[test]
+fn the_help_lists_only_the_commands_of_the_program() {
+    let plain = "Usage:\n\n  etcdd [flags]\n    Start a member.\n\n  etcdd --version\n";
+    assert!(help(&[]).starts_with(plain));
+    let listed = "member.\n\n  etcdd relay start\n    Relay.\n\n  etcdd --version\n";
+    assert!(help(&[("relay start", "Relay.")]).contains(listed));
+}
+
+#[test]
+fn the_table_is_sorted_and_has_valid_defaults() {
+    let names: Vec<&str> = FLAGS.iter().map(|flag| flag.name).collect();
+    assert!(names.is_sorted(), "flags are found by binary search");
+    assert_eq!(BTreeSet::from_iter(&names).len(), names.len());
+    for flag in &FLAGS {
+        let may_be_empty = flag.default.is_empty();
+        assert!(may_be_empty || flag.kind.parse(flag.default).is_ok(), "{}", flag.name);
+        assert!(help(&[]).contains(&format!("  --{} '{}'", flag.name, flag.default)));
+    }
+    let read = |argument: &str| parse([argument.to_owned()], []);
+    assert!(matches!(read("--help"), Ok(Invocation::Help)));
+    assert!(matches!(read("-h"), Ok(Invocation::Help)));
+    assert!(matches!(read("--version"), Ok(Invocation::Version)));
+}
+
+#[test]
+fn unknown_variables_show_no_password() {
+    let settings = try_settings(&[], &[("ETCD_ROOT_PASSWORD", "secret")]).expect("it only warns");
+    assert_eq!(settings.remarks, [Remark::UnknownVariable("ETCD_ROOT_PASSWORD=(hidden)".into())]);
+}
+
+#[test]
+fn the_url_of_a_journal_is_in_no_remark_and_no_error() {
+    let url = "postgres://user:secret@localhost/database";
+    let variables = ["ETCD_JOURNAL", "ETCD_JOURNAL_URL", "ETCD_DATABASE"].map(|name| (name, url));
+    let settings = try_settings(&[], &variables).expect("it only warns");
+    assert_eq!((settings.text("journal"), settings.remarks.len()), (url, 3));
+    assert!(!format!("{:?}", settings.remarks).contains("secret"), "{:?}", settings.remarks);
+    for argument in [url.to_owned(), format!("---journal={url}"), format!("--jornal={url}")] {
+        let text = refusal(&[&argument], &[]).to_string();
+        assert!(!text.contains("secret"), "{text}");
+    }
+}
+
+#[test]
+fn a_journals_member_advertises_its_listeners() {
+    let read = settings(&[
+        "--journal=postgres://localhost/database",
+        "--listen-peer-urls=http://127.0.0.2:1",
+        "--listen-client-urls=http://127.0.0.2:2",
+        "--advertise-client-urls=http://localhost:3",
+    ]);
+    assert_eq!(read.urls("initial-advertise-peer-urls").to_string(), "http://127.0.0.2:1");
+    assert_eq!(read.urls("advertise-client-urls").to_string(), "http://localhost:3");
+}

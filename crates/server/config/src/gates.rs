@@ -1,0 +1,152 @@
+//! Feature gates, in etcd's format: `--feature-gates=Name=true,Other=false`.
+//!
+//! An alpha gate turns on a behaviour that is off by default; a beta gate turns off one that is on.
+
+use std::collections::BTreeMap;
+
+/// A feature gate of etcd 3.7.
+struct Gate {
+    name: &'static str,
+    stage: Stage,
+    support: Support,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Off unless it is asked for.
+    Alpha,
+    /// On unless it is turned off.
+    Beta,
+}
+
+/// Which values of a gate this server supports.
+enum Support {
+    /// Both values.
+    Both,
+    /// Both values, but they do not change anything, for this reason.
+    WithoutEffect(&'static str),
+}
+
+/// All gates, except those that stand for a whole stage.
+static GATES: [Gate; 9] = [
+    gate("CompactHashCheck", Stage::Alpha, Support::Both),
+    gate("FastLeaseKeepAlive", Stage::Beta, Support::Both),
+    gate("InitialCorruptCheck", Stage::Alpha, Support::Both),
+    gate("LeaseCheckpoint", Stage::Alpha, Support::Both),
+    gate("LeaseCheckpointPersist", Stage::Alpha, Support::Both),
+    gate("PriorityRequest", Stage::Alpha, Support::Both),
+    gate("SetMemberLocalAddr", Stage::Alpha, Support::Both),
+    gate(
+        "StopGRPCServiceOnDefrag",
+        Stage::Alpha,
+        Support::WithoutEffect("a member answers requests while it defragments"),
+    ),
+    gate(
+        "TxnModeWriteWithSharedBuffer",
+        Stage::Beta,
+        Support::WithoutEffect(
+            "the gate chooses a buffer of bbolt, and there is no bbolt database",
+        ),
+    ),
+];
+
+/// Gates that set all gates of a stage, except those that are set by their own names.
+const WHOLE_STAGES: [(&str, Stage); 2] = [("AllAlpha", Stage::Alpha), ("AllBeta", Stage::Beta)];
+
+const fn gate(name: &'static str, stage: Stage, support: Support) -> Gate {
+    Gate { name, stage, support }
+}
+
+/// The gates that were set, in the order in which they were given.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Gates(Vec<(&'static str, bool)>);
+
+impl Gates {
+    /// Reads a list of gates. The error has etcd's words.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let mut said = BTreeMap::new();
+        for item in text.split(',').filter(|item| !item.is_empty()) {
+            let Some((name, value)) = item.split_once('=') else {
+                return Err(format!("missing bool value for {}", item.trim()));
+            };
+            let (name, value) = (name.trim(), value.trim());
+            let on = go::parse_bool(value)
+                .map_err(|error| format!("invalid value of {name}={value}, err: {error}"))?;
+            said.insert(name, on);
+        }
+        // As in etcd, a value that cannot be read is reported before an unknown name.
+        let stages = WHOLE_STAGES.iter().map(|(name, _)| *name);
+        let known: Vec<&str> = GATES.iter().map(|gate| gate.name).chain(stages).collect();
+        let find = |(name, on)| {
+            let known = known.iter().find(|known| **known == name);
+            known.map(|name| (*name, on)).ok_or(format!("unrecognized feature gate: {name}"))
+        };
+        Ok(Self(said.into_iter().map(find).collect::<Result<_, _>>()?))
+    }
+
+    /// Adds the gates of a later flag, because the flag may be given more than once.
+    pub(crate) fn and(mut self, later: Self) -> Self {
+        self.0.extend(later.0);
+        self
+    }
+
+    /// Whether a gate is on. The last value that was set for the gate counts. Otherwise the first
+    /// value for its whole stage counts, and otherwise the default.
+    pub(crate) fn is_on(&self, name: &str) -> bool {
+        let gate = GATES.iter().find(|gate| gate.name == name);
+        self.state(gate.unwrap_or_else(|| panic!("there is no gate {name}")))
+    }
+
+    fn state(&self, gate: &Gate) -> bool {
+        let own = self.0.iter().rev().find(|(name, _)| *name == gate.name);
+        let stage = || self.0.iter().find(|(name, _)| WHOLE_STAGES.contains(&(name, gate.stage)));
+        own.or_else(stage).map_or(gate.is_on_by_default(), |(_, on)| *on)
+    }
+
+    /// The gates that were changed although they have no effect, as a user would write them, each
+    /// with the reason.
+    pub(crate) fn without_effect(&self) -> impl Iterator<Item = (String, &'static str)> {
+        self.changed().filter_map(move |gate| match gate.support {
+            Support::WithoutEffect(why) => {
+                Some((format!("{}={}", gate.name, self.state(gate)), why))
+            }
+            Support::Both => None,
+        })
+    }
+
+    /// The gates whose value is not the default.
+    fn changed(&self) -> impl Iterator<Item = &'static Gate> {
+        GATES.iter().filter(move |gate| self.state(gate) != gate.is_on_by_default())
+    }
+}
+
+/// A gate's name, its stage in capitals, and whether it is on.
+pub(crate) type GateState = (&'static str, &'static str, bool);
+
+/// All gates. `setting` says whether one is on; a gate without effect has its default.
+pub(crate) fn states(setting: impl Fn(&str) -> Option<bool>) -> Vec<GateState> {
+    let state = |gate: &Gate| {
+        (gate.name, gate.stage.word(), setting(gate.name).unwrap_or(gate.is_on_by_default()))
+    };
+    let stages = WHOLE_STAGES.iter().map(|(name, stage)| (*name, stage.word(), false));
+    GATES.iter().map(state).chain(stages).collect()
+}
+
+impl Stage {
+    /// The stage's name in metrics.
+    fn word(self) -> &'static str {
+        match self {
+            Self::Alpha => "ALPHA",
+            Self::Beta => "BETA",
+        }
+    }
+}
+
+impl Gate {
+    fn is_on_by_default(&self) -> bool {
+        self.stage == Stage::Beta
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,59 @@
+//! The configuration of a member: etcd's flags, environment variables and configuration files.
+//!
+//! ```text
+//!   arguments, environment, file ──► parse ──► Settings ──┬──► Config
+//!                                                         └──► LogConfig
+//! ```
+//!
+//! `member` offers [`Config`] and its parts to other programs. Methods that are hidden in this
+//! documentation are for that crate alone.
+//!
+//! # Invariants
+//!
+//! - Every flag is a row of one table. The help and `docs/flags.md` are made from it.
+//! - Settings are checked in etcd's order, and refused in etcd's words.
+//!
+//! # What it does not know
+//!
+//! A running member, and which parts exist.
+//!
+//! # Where to start
+//!
+//! `table.rs`, then [`parse`] and [`Config`].
+
+mod advertise;
+mod advice;
+pub mod build_info;
+mod cluster;
+mod compaction;
+mod config;
+mod diagnostics;
+mod error;
+mod file;
+mod flags;
+mod former;
+mod gates;
+mod help;
+mod http;
+mod invalid;
+mod logging;
+mod resources;
+pub mod secrets;
+mod security;
+mod shown;
+mod table;
+#[cfg(test)]
+mod tests;
+mod value;
+mod yaml;
+
+pub use self::config::{ClusterState, Config, LeaseCheckpoints};
+pub use cluster::{ClusterConfig, JournalConfig, listing};
+pub use compaction::{AutoCompaction, CompactionSteps};
+pub use diagnostics::{DiagnosticsConfig, TracingConfig};
+pub use error::{Error, LOSS_REMEDY, OUTDATED_REMEDY};
+pub use flags::{Invocation, Misuse, Remark, SHADOWED, Settings, parse};
+pub use help::{help, reference, usage};
+pub use http::HttpConfig;
+pub use invalid::BadConfig;
+pub use logging::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};

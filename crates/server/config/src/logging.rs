@@ -1,0 +1,266 @@
+//! The settings of the log: what is written, in which format, and where.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::Value as Json;
+
+use crate::{BadConfig, Settings};
+
+/// `--log-level`, `--log-format`, `--log-outputs` and the flags for rotation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogConfig {
+    /// The lowest level that is written.
+    pub level: LogLevel,
+    /// The format of a line.
+    pub format: LogFormat,
+    /// The places where lines are written, without duplicates.
+    pub outputs: Vec<LogOutput>,
+    /// What happens to a log file that is full. `None` means that files have no limit.
+    pub rotation: Option<Rotation>,
+}
+
+/// `--log-rotation-config-json`: when a log file is full, and how long full files are kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rotation {
+    /// The size of a full file.
+    pub bytes_max: u64,
+    /// How many full files are kept. `usize::MAX` means all.
+    pub files_max: usize,
+    /// How long a full file is kept.
+    pub age_max: Option<Duration>,
+    /// Whether the names of full files contain the local time instead of UTC.
+    pub is_local_time: bool,
+    /// Whether full files are compressed.
+    pub compresses: bool,
+}
+
+/// The severity of a line. A line of level `Panic` or `Fatal` means that the member has ended. Only
+/// the module `run` writes such lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogLevel {
+    /// Helps to find a fault.
+    Debug,
+    /// Normal.
+    Info,
+    /// Unusual.
+    Warn,
+    /// Something failed.
+    Error,
+    /// The member cannot trust its own state.
+    Panic,
+    /// The member cannot continue.
+    Fatal,
+}
+
+/// The format of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Text, with tabs between the columns.
+    Console,
+    /// One JSON object.
+    Json,
+}
+
+/// A place where lines are written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogOutput {
+    /// The end of this file.
+    File(PathBuf),
+    /// The journal of systemd.
+    Journal,
+    /// Standard error.
+    Stderr,
+    /// Standard output.
+    Stdout,
+}
+
+impl LogLevel {
+    const ALL: [Self; 6] =
+        [Self::Debug, Self::Info, Self::Warn, Self::Error, Self::Panic, Self::Fatal];
+
+    /// Reads a level in upper or lower case, as etcd's logging library does.
+    fn parse(text: &str) -> Result<Self, BadConfig> {
+        let small = text.to_ascii_lowercase();
+        let known = match small.as_str() {
+            "" => Some(Self::Info),
+            "warning" => Some(Self::Warn),
+            // In this library, a line of this level panics only in development.
+            "dpanic" => Some(Self::Panic),
+            word => Self::ALL.into_iter().find(|known| known.word() == word),
+        };
+        known.ok_or_else(|| BadConfig::LogLevel(text.to_owned()))
+    }
+
+    /// The name of the level in a line.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Debug => "debug",
+            Self::Info => "info",
+            Self::Warn => "warn",
+            Self::Error => "error",
+            Self::Panic => "panic",
+            Self::Fatal => "fatal",
+        }
+    }
+}
+
+impl Default for LogConfig {
+    /// The settings without any flag.
+    fn default() -> Self {
+        let (level, format) = (LogLevel::Info, LogFormat::Json);
+        Self { level, format, outputs: vec![LogOutput::Stderr], rotation: None }
+    }
+}
+
+impl LogConfig {
+    /// Reads the settings of the log.
+    ///
+    /// # Errors
+    ///
+    /// The first invalid setting.
+    pub fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+        match settings.text("logger") {
+            "zap" => {}
+            "capnslog" => {
+                return Err(BadConfig::Log("--logger=capnslog is removed in v3.5".to_owned()));
+            }
+            other => return Err(BadConfig::Log(format!("unknown logger option {other:?}"))),
+        }
+        let outputs = outputs(settings.text("log-outputs"))?;
+        let rotation = if settings.bool("enable-log-rotation") {
+            check_rotated(&outputs)?;
+            let rules = Rotation::parse(settings.text("log-rotation-config-json"));
+            Some(rules.map_err(BadConfig::Log)?)
+        } else {
+            None
+        };
+        let level = LogLevel::parse(settings.text("log-level"))?;
+        let format = match settings.text("log-format") {
+            "" | "json" => LogFormat::Json,
+            "console" => LogFormat::Console,
+            other => {
+                return Err(BadConfig::Log(format!(
+                    "unknown log format: {other}, supported values json, console"
+                )));
+            }
+        };
+        Ok(Self { level, format, outputs, rotation })
+    }
+}
+
+/// Checks that one file is written. Other outputs may exist, except that one alone has no file.
+fn check_rotated(outputs: &[LogOutput]) -> Result<(), BadConfig> {
+    let is_file = |output: &&LogOutput| !matches!(output, LogOutput::Stderr | LogOutput::Stdout);
+    let files = outputs.iter().filter(is_file).count();
+    if files > 1 || (files == 0 && outputs.len() == 1) {
+        return Err(BadConfig::Log(
+            "--log-outputs requires a single file path when --log-rotate-config-json is defined"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+impl Rotation {
+    /// The unit of `maxsize`.
+    const MEGABYTE: u64 = 1 << 20;
+
+    /// The size of a full file if none is set, in megabytes.
+    const MEGABYTES_DEFAULT: u64 = 100;
+
+    /// The unit of `maxage`.
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    /// Reads the rules. Missing ones and 0 mean the default, as in etcd's library. The error begins
+    /// with etcd's words.
+    fn parse(text: &str) -> Result<Self, String> {
+        let rules: Json = serde_json::from_str(text).map_err(|error| {
+            let why = match error.is_eof() {
+                true => "unexpected end of JSON input".to_owned(),
+                false => error.to_string(),
+            };
+            format!("improperly formatted log rotation config: {why}")
+        })?;
+        let Some(rules) = rules.as_object() else {
+            return Err(wrong_rule(&rules, "value of type embed.logRotationConfig"));
+        };
+        let rule = |name: &str| {
+            let mut rules = rules.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
+            rules.next_back().map(|(_, value)| value).filter(|value| !value.is_null())
+        };
+        let field = |name: &str| format!("struct field logRotationConfig.Logger.{name} of type");
+        let number = |name| -> Result<Option<u64>, String> {
+            let Some(value) = rule(name) else { return Ok(None) };
+            let number = value.as_i64();
+            let number = number.ok_or_else(|| wrong_rule(value, &(field(name) + " int")))?;
+            Ok(u64::try_from(number).ok().filter(|number| *number > 0))
+        };
+        let switch = |name| match rule(name) {
+            None => Ok(false),
+            Some(value) => {
+                value.as_bool().ok_or_else(|| wrong_rule(value, &(field(name) + " bool")))
+            }
+        };
+        let days = number("maxage")?.map(|days| u32::try_from(days).unwrap_or(u32::MAX));
+        Ok(Self {
+            bytes_max: number("maxsize")?
+                .unwrap_or(Self::MEGABYTES_DEFAULT)
+                .saturating_mul(Self::MEGABYTE),
+            files_max: number("maxbackups")?
+                .map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX)),
+            age_max: days.map(|days| Self::DAY * days),
+            is_local_time: switch("localtime")?,
+            compresses: switch("compress")?,
+        })
+    }
+}
+
+/// The error of Go's JSON library for a value of another type.
+fn wrong_rule(value: &Json, target: &str) -> String {
+    let what = match value {
+        Json::Null => "null".to_owned(),
+        Json::Bool(_) => "bool".to_owned(),
+        Json::Number(number) => format!("number {number}"),
+        Json::String(_) => "string".to_owned(),
+        Json::Array(_) => "array".to_owned(),
+        Json::Object(_) => "object".to_owned(),
+    };
+    format!("invalid log rotation config: json: cannot unmarshal {what} into Go {target}")
+}
+
+/// The word for the journal in `--log-outputs`.
+const JOURNAL: &str = "systemd/journal";
+
+fn outputs(list: &str) -> Result<Vec<LogOutput>, BadConfig> {
+    let words: Vec<&str> = list.split(',').collect();
+    if words.len() > 1 && words.contains(&JOURNAL) {
+        let words = go::quote_each(&words);
+        return Err(BadConfig::Log(format!(
+            "running with {JOURNAL} but other '--log-outputs' values ({words}) are configured with \
+             'default'; override 'default' value with something else"
+        )));
+    }
+    let mut outputs = Vec::new();
+    for word in &words {
+        let output = match *word {
+            "default" if words.len() > 1 => {
+                return Err(BadConfig::Log(
+                    "multi logoutput for \"default\" is not supported yet".to_owned(),
+                ));
+            }
+            "default" | "stderr" => LogOutput::Stderr,
+            "stdout" => LogOutput::Stdout,
+            JOURNAL => LogOutput::Journal,
+            path => LogOutput::File(PathBuf::from(path)),
+        };
+        if !outputs.contains(&output) {
+            outputs.push(output);
+        }
+    }
+    Ok(outputs)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! The flag `--memory-limit`, and its default on this machine.
+
+use std::fs;
+use std::path::Path;
+
+use budget::{LIMIT_BYTES_MIN, Memory};
+
+/// The limit that the flag's text sets; `None` if the text is empty.
+pub(crate) fn memory_limit(text: &str) -> Result<Option<u64>, String> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let why = match go::parse_size(text) {
+        Some(bytes) if bytes >= LIMIT_BYTES_MIN => return Ok(Some(bytes)),
+        Some(_) => format!("a member needs at least {}MiB", LIMIT_BYTES_MIN >> 20),
+        None => "expected a size, such as 512MiB or 2GB".to_owned(),
+    };
+    Err(format!("--memory-limit={text}: {why}"))
+}
+
+/// Half of the machine's memory, because the system needs the rest to cache the engine's files, or
+/// three quarters of a cgroup's limit. There is no limit if the system does not report its memory.
+/// A single large read may also use the cgroup's last quarter, as it would in etcd.
+pub(crate) fn default_memory() -> Memory {
+    let limit = share(|path| fs::read_to_string(path).ok()).unwrap_or(u64::MAX);
+    Memory::with_ceiling(limit, limit.saturating_add(limit / 3))
+}
+
+/// The lowest of the shares of the machine, of this process's cgroup, and of those above it.
+fn share(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
+        let row = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+        row.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1 << 10)
+    });
+    let mut limits: Vec<u64> = machine.map(|bytes| bytes / 2).into_iter().collect();
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let Some((_, line)) = line.split_once(':') else { continue };
+        let (root, files, group): (_, &[&str], _) = match line.split_once(':') {
+            // Above `memory.high`, the kernel slows the process down until it nearly stops.
+            Some(("", group)) => ("/sys/fs/cgroup", &["memory.high", "memory.max"], group),
+            Some((controllers, group)) if controllers.split(',').any(|one| one == "memory") => {
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group)
+            }
+            _ => continue,
+        };
+        // In a container, the root is the container's own cgroup, and the others may be missing.
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            let texts =
+                files.iter().filter_map(|file| read(&Path::new(root).join(group).join(file)));
+            let found = texts.filter_map(|text| text.trim().parse::<u64>().ok());
+            limits.extend(found.map(|bytes| bytes / 4 * 3));
+        }
+    }
+    limits.into_iter().min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_is_a_size_with_which_a_member_can_work() {
+        assert_eq!(memory_limit(""), Ok(None));
+        assert_eq!(memory_limit("512MiB"), Ok(Some(512 << 20)));
+        let why = memory_limit("512").unwrap_err();
+        assert_eq!(why, "--memory-limit=512: a member needs at least 256MiB");
+        assert!(memory_limit("much").is_err());
+    }
+
+    #[test]
+    fn the_lowest_limit_of_the_machine_and_the_cgroups_counts() {
+        let with = |groups: &str| {
+            let files = [
+                ("/proc/meminfo", "MemTotal:       8 kB\nMemFree: 1 kB\n"),
+                ("/proc/self/cgroup", groups),
+                ("/sys/fs/cgroup/a/b/memory.max", "max\n"),
+                ("/sys/fs/cgroup/a/memory.max", "2000\n"),
+                ("/sys/fs/cgroup/high/memory.high", "1000\n"),
+                ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
+            ];
+            share(|path| {
+                let file = files.iter().find(|(name, _)| Path::new(name) == path);
+                file.map(|(_, text)| (*text).to_owned())
+            })
+        };
+        assert_eq!(with("0::/\n"), Some(4 << 10));
+        assert_eq!(with("0::/a/b\n"), Some(1_500));
+        assert_eq!(with("5:cpu:/a\n4:memory:/docker/c\n"), Some(2_250));
+        assert_eq!(with("0::/high\n"), Some(750));
+        assert_eq!(share(|_| None), None);
+    }
+}

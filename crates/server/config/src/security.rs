@@ -1,0 +1,88 @@
+//! Reads the TLS settings from the flags.
+
+use std::path::PathBuf;
+
+use tls::{Allowed, Pair, Protocol};
+
+use crate::{BadConfig, Settings};
+
+/// The versions and cipher suites of TLS, for clients and peers alike.
+pub(crate) fn protocol(settings: &Settings) -> Result<Protocol, BadConfig> {
+    let (min, max) = (settings.text("tls-min-version"), settings.text("tls-max-version"));
+    Protocol::of(min, max, &list(settings, "cipher-suites")).map_err(BadConfig::TlsProtocol)
+}
+
+/// The TLS settings for client connections.
+pub(crate) fn of_clients(
+    settings: &Settings,
+    protocol: &Protocol,
+) -> Result<tls::Settings, BadConfig> {
+    let common = common(settings, "")?;
+    Ok(tls::Settings {
+        revoked: file(settings, "client-crl-file"),
+        allowed: match common.own {
+            Some(_) => {
+                let common_names = settings.client_common_names.clone();
+                allowed(common_names, list(settings, "client-cert-allowed-hostname"))?
+            }
+            None => Allowed::All,
+        },
+        protocol: protocol.clone(),
+        ..common
+    })
+}
+
+/// The TLS settings for peer connections, for both sides.
+pub(crate) fn of_peers(
+    settings: &Settings,
+    protocol: &Protocol,
+) -> Result<tls::Settings, BadConfig> {
+    let common = common(settings, "peer-")?;
+    let names = || {
+        let common_names = list(settings, "peer-cert-allowed-cn");
+        allowed(common_names, list(settings, "peer-cert-allowed-hostname"))
+    };
+    // A forged SRV record can name any host with a public certificate. As in etcd, certificates
+    // must therefore be valid for the domain, unless the cluster has its own authority.
+    let domain = settings.text("discovery-srv");
+    Ok(tls::Settings {
+        revoked: file(settings, "peer-crl-file"),
+        server_name: (!domain.is_empty() && common.trusted.is_none()).then(|| domain.to_owned()),
+        // etcd ignores these flags if no certificate is configured.
+        allowed: if common.own.is_some() { names()? } else { Allowed::All },
+        checks_addresses: !settings.bool("peer-skip-client-san-verification"),
+        protocol: protocol.clone(),
+        ..common
+    })
+}
+
+/// The settings whose flags differ only in their prefix.
+fn common(settings: &Settings, prefix: &str) -> Result<tls::Settings, BadConfig> {
+    let text = |flag: &str| settings.text(&format!("{prefix}{flag}"));
+    let own = Pair::of(text("cert-file"), text("key-file"));
+    let client = Pair::of_client(text("client-cert-file"), text("client-key-file"));
+    Ok(tls::Settings {
+        own: own.map_err(BadConfig::Tls)?,
+        client: client.map_err(BadConfig::Tls)?,
+        trusted: file(settings, &format!("{prefix}trusted-ca-file")),
+        asks_clients: settings.bool(&format!("{prefix}client-cert-auth")),
+        ..tls::Settings::default()
+    })
+}
+
+fn allowed(common_names: Vec<String>, host_names: Vec<String>) -> Result<Allowed, BadConfig> {
+    Allowed::of(common_names, host_names).map_err(BadConfig::Tls)
+}
+
+fn file(settings: &Settings, flag: &str) -> Option<PathBuf> {
+    Some(settings.text(flag)).filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// A comma-separated list.
+fn list(settings: &Settings, flag: &str) -> Vec<String> {
+    let text = settings.text(flag);
+    if text.is_empty() { Vec::new() } else { text.split(',').map(str::to_owned).collect() }
+}
+
+#[cfg(test)]
+mod tests;

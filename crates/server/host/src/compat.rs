@@ -1,0 +1,22 @@
+//! Released types, and their conversions from their successors.
+
+pub use lifecycle::Ending;
+use upkeep::{RepairError, RequestError};
+
+/// The text of a [`RepairError`], the form that released signatures use.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Unrepaired(pub String);
+
+macro_rules! caused_by {
+    ($($cause:ty),*) => {$(
+        impl From<$cause> for Unrepaired {
+            fn from(cause: $cause) -> Self {
+                Self(cause.to_string())
+            }
+        }
+    )*};
+}
+
+caused_by!(RequestError, RepairError, backend::Fault, raftlog::Fault, state::Halt);
+caused_by!(tokio::task::JoinError);

@@ -1,0 +1,93 @@
+//! Connections that arrive before their server can serve.
+//!
+//! They wait, as they do with etcd. A client of HTTP/2 gets no answer to its preface, so its
+//! balancer chooses another server. Only a health check over HTTP/1 is answered meanwhile.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// So many bytes of a connection are read to find the path of its first request.
+const LINE_BYTES_MAX: usize = 256;
+
+/// How long the rest of a request is read after the answer. A close with unread bytes would reset
+/// the connection, and the client could lose the answer.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// What a server that cannot serve yet answers.
+#[derive(Clone, Debug)]
+pub struct Starting {
+    /// What the server waits for; `None` once it serves. If the sender is dropped before that, the
+    /// connections are closed.
+    pub wait: watch::Receiver<Option<String>>,
+    /// How long a `GET` of this path waits for the server before [`page`](Self::page) answers it;
+    /// `None` if it waits without a limit.
+    pub patience: fn(&str) -> Option<Duration>,
+    /// The status and the text for this path and this wait.
+    pub page: fn(&str, &str) -> (StatusCode, String),
+}
+
+/// Returns the stream with all its bytes once the server serves; `None` if it has been answered, or
+/// if the server never will.
+pub(crate) async fn until_serving<S: AsyncRead + AsyncWrite + Unpin>(
+    starting: Option<Starting>,
+    stream: S,
+) -> Option<BufReader<S>> {
+    match starting.filter(|starting| starting.wait.borrow().is_some()) {
+        // Boxed, so that the tasks of all other connections stay small.
+        Some(starting) => Box::pin(starting.hold(stream)).await,
+        // Without a buffer, all reads go to the stream.
+        None => Some(BufReader::with_capacity(0, stream)),
+    }
+}
+
+impl Starting {
+    async fn hold<S: AsyncRead + AsyncWrite + Unpin>(self, stream: S) -> Option<BufReader<S>> {
+        let mut stream = BufReader::with_capacity(LINE_BYTES_MAX, stream);
+        let mut wait = self.wait.clone();
+        let due = async {
+            let path = path_of(stream.fill_buf().await.ok().filter(|read| !read.is_empty())?);
+            match path.and_then(|path| Some(((self.patience)(&path)?, path))) {
+                Some((patience, path)) => {
+                    tokio::time::sleep(patience).await;
+                    Some(path)
+                }
+                None => std::future::pending().await,
+            }
+        };
+        let path = tokio::select! {
+            biased;
+            serves = async { wait.wait_for(Option::is_none).await.is_ok() } => {
+                return serves.then_some(stream);
+            }
+            path = due => path?,
+        };
+        let Some(wait) = self.wait.borrow().clone() else { return Some(stream) };
+        let (status, text) = (self.page)(&path, &wait);
+        let answer = format!(
+            "HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\n\
+             X-Content-Type-Options: nosniff\r\nContent-Length: {}\r\n\
+             Connection: close\r\n\r\n{text}",
+            text.len()
+        );
+        let answered = async {
+            stream.write_all(answer.as_bytes()).await?;
+            stream.shutdown().await?;
+            tokio::io::copy_buf(&mut stream, &mut tokio::io::sink()).await
+        };
+        if let Ok(Err(error)) = timeout(LINGER, answered).await {
+            tracing::debug!("error" = %error, "a connection ended");
+        }
+        None
+    }
+}
+
+/// The path of a `GET` request that begins with these bytes.
+fn path_of(bytes: &[u8]) -> Option<String> {
+    let target = bytes.strip_prefix(b"GET ")?;
+    let end = target.iter().position(|byte| b" ?".contains(byte))?;
+    String::from_utf8(target[..end].to_vec()).ok()
+}

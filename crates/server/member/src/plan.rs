@@ -1,0 +1,564 @@
+//! Makes the parts of a member from its configuration, and runs them.
+
+use std::net::UdpSocket;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use backend::{Backend, Fault, Stats};
+use budget::Shares;
+use config::{ClusterState, Config, Error, LeaseCheckpoints};
+use consensus::{Limits, ReadPolicy};
+use datadir::etcd::Adoption;
+use datadir::{DataDir, JournalConnector};
+use host::{
+    Ending, Handle, Inbox, Inline, Journaling, MakeConsensus, Parts, Resources, Scratch, Space,
+    StopReason,
+};
+use lifecycle::Flags;
+use links::SNAPSHOT_BYTES_PER_SECOND;
+use node::TrimPolicy;
+use raftlog::{Identity, Opened};
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
+use transport::{Peer, Sink, Transport};
+use units::NodeId;
+
+use crate::ask::Reach;
+use crate::failure::Failure;
+use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, TransportSite};
+use crate::security::Security;
+
+/// The configuration and the chosen parts of a member, after all checks.
+#[derive(Clone)]
+pub(crate) struct Settled {
+    pub(crate) config: Config,
+    pub(crate) chosen: ChosenParts,
+    pub(crate) release: &'static str,
+}
+
+/// The configuration, data directory, parts and TLS settings of a member.
+pub(crate) struct Plan {
+    pub(crate) config: Config,
+    pub(crate) data: DataDir,
+    pub(crate) chosen: ChosenParts,
+    pub(crate) security: Security,
+    pub(crate) resources: Resources,
+    pub(crate) release: &'static str,
+}
+
+/// The engine and log with which a member starts.
+pub(crate) struct Begun {
+    pub(crate) engine: Engine,
+    pub(crate) log: Opened,
+    /// The other members, if its own state does not know them yet.
+    pub(crate) peers: Vec<Peer>,
+    /// Whether it was a member before. A journal's member has another ID nevertheless.
+    pub(crate) is_restarted: bool,
+}
+
+/// How often the engine is synced. After a crash, a member applies the entries of about this time
+/// again.
+const SYNC_EVERY: Duration = Duration::from_secs(5);
+
+/// How often the remaining time of long leases is recorded, if a feature gate enables this. The
+/// interval is etcd's.
+const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
+
+/// The largest snapshot that a member accepts, in bytes. No engine should ever be larger.
+const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
+
+/// Limit of long reads that run at the same time. This many keep a disk busy, and leave processors
+/// to other work.
+const READS_MAX: usize = 16;
+
+/// Limit of entries that are kept for peers that lag, in bytes. `--snapshot-catchup-entries` limits
+/// their number. A peer that lags further receives a snapshot. This takes about as long as sending
+/// this much log.
+const KEPT_BYTES_MAX: u64 = 64 << 20;
+
+/// The log is also trimmed when this many bytes can go, although fewer than `--snapshot-count`
+/// entries can. It is not trimmed more often, because each trim costs a sync.
+const TRIM_STEP_BYTES: u64 = 16 << 20;
+
+/// A journal's member has its log in memory, and peers that lag read the journal. A trim costs no
+/// sync.
+const JOURNAL_TRIM: TrimPolicy =
+    TrimPolicy { kept_entries_max: 0, kept_bytes_max: 0, step_entries: 1_000, step_bytes: 1 << 20 };
+
+/// The largest frame between members, in bytes. This is far more than this member's requests may
+/// have, because another member may allow larger ones. An entry that cannot be sent would block all
+/// later ones.
+const FRAME_BYTES_MAX: usize = 64 << 20;
+
+/// Limits for a message, a peer and a group of entries, with etcd's numbers where it has some.
+/// Entries are kept in memory for peers that are seconds behind. Entries for other peers are read
+/// from the log.
+const LIMITS: Limits = Limits {
+    message_bytes_max: 1 << 20,
+    inflight_messages_max: 512,
+    inflight_bytes_max: 64 << 20,
+    uncommitted_bytes_max: 256 << 20,
+    cached_bytes_max: 24 << 20,
+    apply_bytes_max: 4 << 20,
+};
+
+/// The least room for uncommitted entries, in bytes. It must hold the proposals that all members
+/// have in flight, because a leader drops forwarded proposals beyond it.
+const UNCOMMITTED_BYTES_MIN: usize = 32 << 20;
+
+/// The runtime for a transport, and the sockets on which it receives datagrams.
+pub(crate) struct AmongPeers {
+    pub(crate) runtime: Runtime,
+    pub(crate) sockets: Vec<UdpSocket>,
+}
+
+/// What the member serves for its transport.
+pub(crate) struct Carried {
+    /// Routes on the peer port, beside its other paths.
+    pub(crate) served: Router,
+    /// Connections that the transport accepts itself. They are served like those to the peer port.
+    pub(crate) visitors: Option<IncomingTunnels>,
+}
+
+impl Plan {
+    /// Checks the files for TLS, and makes the missing certificates.
+    pub(crate) fn new(Settled { config, chosen, release }: Settled) -> Result<Self, Error> {
+        let security = Security::open(&config, &*chosen.transport)?;
+        let data = DataDir::at(&config.site(), &chosen.stores);
+        let mut resources = Resources::default();
+        resources.memory = config.cluster.memory();
+        resources.upkeep_slowdown = config.cluster.upkeep_slowdown;
+        info!("memory-limit-bytes" = resources.memory.limit(), "set the memory budget");
+        if resources.memory.limit() < budget::LIMIT_BYTES_MIN {
+            tracing::warn!(
+                "recommended-bytes" = budget::LIMIT_BYTES_MIN,
+                "the memory budget is small, so caches shrink and large requests wait"
+            );
+        }
+        Ok(Self { config, data, chosen, security, resources, release })
+    }
+
+    /// What decides how the member starts.
+    pub(crate) fn flags(&self) -> Flags {
+        let Self { config, chosen, .. } = self;
+        Flags {
+            joins: config.initial_cluster_state == ClusterState::Existing,
+            has_journal: chosen.journal.is_some(),
+            auto_repair: config.cluster.auto_repair,
+            force_new: config.cluster.force_new,
+            checks_data: config.initial_corrupt_check,
+            allows_outdated_etcd: config.cluster.allow_outdated_etcd,
+            learners_max: config.learners_max,
+            has_volatile_log: !chosen.stores.log.is_durable(),
+            has_volatile_engine: !chosen.stores.engine.is_durable(),
+            speaks_etcd: chosen.transport.speaks_etcd(),
+        }
+    }
+
+    /// The settings for a conversion of etcd's directory; `None` if the member refuses one.
+    pub(crate) fn adoption(&self) -> Option<Adoption> {
+        self.chosen.journal.is_none().then(|| Adoption {
+            data_dir: self.config.data_dir.clone(),
+            wal_dir: self.config.wal_dir.clone(),
+            learners_max: self.config.learners_max,
+            chosen: self.chosen.stores.clone(),
+        })
+    }
+
+    /// The journal of a member that has one.
+    pub(crate) fn journal(&self) -> &JournalConnector {
+        self.chosen.journal.as_ref().expect("only a journal's member uses a journal")
+    }
+
+    /// The settings for the crate `host`.
+    pub(crate) fn host_config(&self) -> host::Config {
+        let (members_max, memory) = (self.chosen.consensus.members_max(), &self.resources.memory);
+        host_config(&self.config, &self.data.spool, members_max, memory.shares())
+    }
+
+    /// Where a repair stores its copy.
+    pub(crate) fn scratch(&self) -> Scratch {
+        let part = Arc::clone(&self.chosen.stores.engine);
+        Scratch { directory: self.data.copy(), open: Arc::new(move |at| part.open_for_tools(at)) }
+    }
+}
+
+/// [`LIMITS`], lowered so that the entries of a leader with two peers fit into this many bytes.
+fn limits_within(bytes: usize) -> Limits {
+    let uncommitted = (bytes / 2).max(UNCOMMITTED_BYTES_MIN);
+    Limits {
+        inflight_bytes_max: LIMITS.inflight_bytes_max.min(bytes / 8),
+        uncommitted_bytes_max: LIMITS.uncommitted_bytes_max.min(uncommitted),
+        cached_bytes_max: LIMITS.cached_bytes_max.min(bytes / 4),
+        ..LIMITS
+    }
+}
+
+fn host_config(
+    config: &Config,
+    spool: &Path,
+    members_max: Option<usize>,
+    shares: Shares,
+) -> host::Config {
+    host::Config {
+        name: config.name.clone(),
+        client_urls: config.advertise_client_urls.to_strings(),
+        version: api::VERSION.parse().expect("it has three numbers"),
+        consensus: consensus::Config {
+            // `host` replaces both values.
+            id: NodeId(u64::MAX),
+            seed: 0,
+            heartbeat: config.heartbeat,
+            election_timeout: config.election_timeout,
+            pre_vote: config.pre_vote,
+            check_quorum: true,
+            reads: ReadPolicy::Quorum,
+            limits: limits_within(shares.log),
+        },
+        state: state::Config {
+            node: NodeId(u64::MAX),
+            lease: state::LeaseConfig {
+                ttl_min_s: ttl_min_s(config),
+                election_timeout: config.election_timeout,
+                retry: config.request_timeout(),
+                checkpoint_every: (config.lease_checkpoints != LeaseCheckpoints::Never)
+                    .then_some(CHECKPOINT_EVERY),
+            },
+            quota_bytes: config.quota_bytes,
+            learners_max: config.learners_max,
+            store_checkpoints: config.lease_checkpoints == LeaseCheckpoints::Stored,
+            retention: config.auto_compaction.retention(),
+            level: state::Level::NEWEST,
+        },
+        watch: watch::Config {
+            ring_bytes_max: shares.watch_ring,
+            progress_every: config.watch_progress_interval,
+            seed: 0,
+        },
+        trim: TrimPolicy {
+            kept_entries_max: config.snapshot_catchup_entries,
+            kept_bytes_max: KEPT_BYTES_MAX,
+            step_entries: config.snapshot_count.max(1),
+            step_bytes: TRIM_STEP_BYTES,
+        },
+        request_timeout: config.request_timeout(),
+        request_bytes_max: config.request_bytes_max,
+        token_ttl: config.auth_token_ttl,
+        compaction_versions_max: config.compaction_steps.versions_max.map(usize::from),
+        compaction_rest: config.compaction_steps.rest,
+        slow_apply: config.warning_apply_duration,
+        hasten_first_election: config.initial_election_tick_advance,
+        strict_changes: config.strict_reconfig_check,
+        members_max,
+        sync_every: SYNC_EVERY,
+        spool: spool.to_owned(),
+        snapshot_bytes_max: SNAPSHOT_BYTES_MAX,
+        reads_max: READS_MAX,
+        inline: Inline { apply: true, keep: true },
+        urgent_revocations: config.priority_request,
+        renewals_wait: !config.fast_lease_keep_alive,
+        force_new_cluster: false,
+        checks: config.cluster.checks(),
+        scratch: None,
+        auto_repair: config.cluster.auto_repair,
+    }
+}
+
+/// The shortest TTL of a lease in seconds: one and a half election timeouts, rounded as in etcd.
+fn ttl_min_s(config: &Config) -> i64 {
+    let ticks = config.election_timeout.as_nanos() / config.heartbeat.as_nanos().max(1);
+    let shortest = config.heartbeat * u32::try_from(3 * ticks / 2).unwrap_or(u32::MAX);
+    let whole = shortest.as_secs() + u64::from(shortest.subsec_nanos() > 0);
+    i64::try_from(whole).unwrap_or(i64::MAX)
+}
+
+/// The engine, and the disks that contain the member's data.
+pub(crate) type Engine = (Arc<dyn Backend>, Space);
+
+/// Defragments the engine if this frees at least so many bytes.
+fn defragment(engine: &dyn Backend, freed_bytes_min: u64) -> Result<(), Fault> {
+    let Stats { disk_bytes, live_bytes, .. } = engine.stats();
+    if disk_bytes.saturating_sub(live_bytes) < freed_bytes_min {
+        info!(
+            "current-db-size-bytes" = disk_bytes,
+            "current-db-size-in-use-bytes" = live_bytes,
+            "bootstrap-defrag-threshold-bytes" = freed_bytes_min,
+            "Skipping defragmentation"
+        );
+        return Ok(());
+    }
+    match engine.defragment() {
+        // The member can start without the space that this would have freed.
+        Err(Fault::Full { .. }) => {
+            warn!("the engine is not defragmented, because the disk is full");
+            return Ok(());
+        }
+        done => done?,
+    }
+    info!(
+        "current-db-size-bytes-diff" = disk_bytes.saturating_sub(engine.stats().disk_bytes),
+        "current-db-size-bytes" = engine.stats().disk_bytes,
+        "finished defragmenting directory"
+    );
+    Ok(())
+}
+
+impl Plan {
+    /// Opens the engine or creates it, and thereby locks it. Before this, the disks are checked. If
+    /// one is nearly full, its reserve is freed, so that files on it can be opened.
+    pub(crate) fn engine(&self) -> Result<Engine, Error> {
+        let space = self.space();
+        Ok((self.open_engine().map_err(Error::Engine)?, space))
+    }
+
+    /// The first step of [`engine`](Self::engine).
+    pub(crate) fn space(&self) -> Space {
+        let data = &self.data;
+        // If the log is on another disk, that disk's reserve is in the log's directory. The
+        // directory above it may not belong to this member.
+        let directories = [&data.member, &data.log, &data.engine, &data.spool].map(Clone::clone);
+        Space::of_directories(&directories)
+    }
+
+    /// The second step of [`engine`](Self::engine).
+    pub(crate) fn open_engine(&self) -> Result<Arc<dyn Backend>, Fault> {
+        let Shares { engine_cache, memtables, .. } = self.resources.memory.shares();
+        let part = &self.chosen.stores.engine;
+        let engine = part.open_within(&self.data.engine, engine_cache, memtables)?;
+        if self.config.bootstrap_defrag_bytes > 0 {
+            defragment(&*engine, self.config.bootstrap_defrag_bytes)?;
+        }
+        Ok(engine)
+    }
+
+    /// Opens the existing log.
+    pub(crate) fn open_log(&self) -> Result<Opened, Error> {
+        self.chosen.stores.log.open(&self.data.log_site()).map_err(Error::Raftlog)
+    }
+
+    /// How to connect to other members before the transport runs.
+    pub(crate) fn reach(&self) -> Reach<'_> {
+        Reach::new(&self.config, &*self.chosen.transport, &self.security.among_peers)
+    }
+
+    /// Starts the member. Also returns what the peer port serves for the transport. Must be called
+    /// on a thread of the member's runtime that may block.
+    pub(crate) fn start(
+        &self,
+        begun: Begun,
+        among_peers: AmongPeers,
+        distrusts_peers: bool,
+    ) -> Result<(Handle, Carried), Failure> {
+        let Begun { engine: (backend, space), log, peers, is_restarted } = begun;
+        let inbox = Arc::new(Inbox::default());
+        let (transport, carried) =
+            self.transport(log.identity, among_peers, Arc::clone(&inbox) as _)?;
+        let (consensus, cluster) = (self.chosen.consensus.clone(), log.identity.cluster);
+        let consensus: MakeConsensus =
+            Box::new(move |now, config, start| consensus.make(now, config, start, cluster));
+        let runtime = Runtime::current();
+        let parts = Parts { log, backend, consensus, transport, inbox, space, runtime };
+        // As in etcd, the flag has no effect on a member without data.
+        let force_new_cluster = self.config.cluster.force_new && is_restarted;
+        let (usual, mut resources) = (self.host_config(), self.resources.clone());
+        resources.distrusts_peers = distrusts_peers;
+        let handle = if let Some(journaling) = self.journaling() {
+            let config = host::Config { trim: JOURNAL_TRIM, ..usual };
+            host::start_journaled(parts, config, resources, journaling)
+        } else {
+            let config = host::Config { force_new_cluster, scratch: Some(self.scratch()), ..usual };
+            host::start_with(parts, config, peers, resources)
+        };
+        let handle = handle.map_err(|reason| match reason {
+            StopReason::LogAndEngineMismatch(what) => {
+                let (log, engine) = (self.data.log.display(), self.data.engine.display());
+                Error::DataDir(format!(
+                    "the raft log in {log} does not match the data in {engine}: {what}"
+                ))
+                .into()
+            }
+            reason => Failure::Stopped(reason),
+        })?;
+        // Only the finished recovery makes the forgotten promises of an outdated log harmless.
+        if force_new_cluster {
+            self.data.clear_outdated()?;
+        }
+        Ok((handle, carried))
+    }
+
+    fn journaling(&self) -> Option<Journaling> {
+        let connector = self.chosen.journal.clone()?;
+        let peer_urls = self.config.advertise_peer_urls.to_strings();
+        let mut journaling = Journaling::new(Arc::new(move || connector.open()), peer_urls);
+        journaling.checkpoint_bytes_min =
+            self.config.cluster.journal.as_ref()?.checkpoint_bytes_min;
+        Some(journaling)
+    }
+
+    /// Starts the transport.
+    pub(crate) fn transport(
+        &self,
+        identity: Identity,
+        among_peers: AmongPeers,
+        sink: Arc<dyn Sink>,
+    ) -> Result<(Arc<dyn Transport>, Carried), Error> {
+        let carrier = self.chosen.transport.start(self.transport_site(identity, among_peers), sink);
+        let Carrier { transport, served, visitors } =
+            carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;
+        Ok((transport, Carried { served, visitors }))
+    }
+
+    fn transport_site(&self, identity: Identity, among_peers: AmongPeers) -> TransportSite {
+        let config = &self.config;
+        let options = TransportOptions {
+            cluster: identity.cluster,
+            id: identity.node,
+            urls: config.advertise_peer_urls.to_strings(),
+            frame_bytes_max: FRAME_BYTES_MAX.max(config.request_bytes_max.saturating_mul(2)),
+            call_timeout: config.request_timeout(),
+            connect_timeout: config.connect_timeout(),
+            snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
+            local_address: config.local_address(),
+        };
+        let AmongPeers { runtime, sockets } = among_peers;
+        TransportSite { options, sockets, tls: self.security.among_peers.clone(), runtime }
+    }
+}
+
+/// Runs a function that blocks on the disk.
+pub(crate) async fn blocking<T: Send + 'static, E: From<Error> + Send + 'static>(
+    plan: &Arc<Plan>,
+    act: impl FnOnce(&Plan) -> Result<T, E> + Send + 'static,
+) -> Result<T, E> {
+    let plan = Arc::clone(plan);
+    let done = spawn_blocking(move || act(&plan)).await;
+    done.unwrap_or_else(|error| Err(Error::System(error.to_string()).into()))
+}
+
+/// Runs a function on a thread of its own. The runtime would wait for a blocking task, but a signal
+/// must end the start at once.
+pub(crate) fn detached<T: Send + 'static>(
+    name: &'static str,
+    act: impl FnOnce() -> T + Send + 'static,
+) -> Result<impl Future<Output = Result<T, Error>>, Error> {
+    let failed = move |error: &dyn std::error::Error| {
+        Error::System(format!("the thread {name} has failed: {error}"))
+    };
+    let (sender, result) = oneshot::channel();
+    // The receiver is gone if the start was cancelled.
+    let spawned =
+        std::thread::Builder::new().name(name.into()).spawn(move || drop(sender.send(act())));
+    spawned.map_err(|error| failed(&error))?;
+    Ok(async move { result.await.map_err(|error| failed(&error)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
+
+    use backend::{Backend, Batch, Fault, Records, Stats, View};
+    use budget::Memory;
+    use state::Retention;
+
+    use super::{LIMITS, defragment, host_config, limits_within};
+    use crate::Config;
+
+    /// An engine of which only the size matters.
+    struct Bulky {
+        disk_bytes: AtomicU64,
+    }
+
+    /// What the records of [`Bulky`] need.
+    const LIVE_BYTES: u64 = 100;
+
+    impl Backend for Bulky {
+        fn view(&self) -> Arc<dyn View> {
+            panic!("nothing is read")
+        }
+
+        fn write(&self, _: Batch) -> Result<(), Fault> {
+            panic!("nothing is written")
+        }
+
+        fn sync(&self) -> Result<(), Fault> {
+            panic!("nothing is written")
+        }
+
+        fn replace(&self, _: &mut dyn Records) -> Result<(), Fault> {
+            panic!("nothing is written")
+        }
+
+        fn defragment(&self) -> Result<(), Fault> {
+            self.disk_bytes.store(LIVE_BYTES, Ordering::Relaxed);
+            Ok(())
+        }
+
+        fn stats(&self) -> Stats {
+            let disk_bytes = self.disk_bytes.load(Ordering::Relaxed);
+            Stats { disk_bytes, live_bytes: LIVE_BYTES, ..Stats::default() }
+        }
+    }
+
+    #[test]
+    fn an_engine_is_defragmented_if_that_frees_enough() {
+        let engine = Bulky { disk_bytes: AtomicU64::new(150) };
+        let size_after = |freed_bytes_min| {
+            defragment(&engine, freed_bytes_min).expect("the engine has no fault");
+            engine.stats().disk_bytes
+        };
+        assert_eq!(size_after(51), 150);
+        assert_eq!(size_after(50), LIVE_BYTES);
+    }
+
+    #[test]
+    fn only_a_small_memory_limit_lowers_the_limits_of_consensus() {
+        let sizes = |limits: consensus::Limits| {
+            [limits.inflight_bytes_max, limits.uncommitted_bytes_max, limits.cached_bytes_max]
+        };
+        let within = |limit| sizes(limits_within(Memory::new(limit).shares().log));
+        assert_eq!(within(4 << 30), sizes(LIMITS));
+        assert_eq!(within(512 << 20), [8 << 20, 32 << 20, 16 << 20]);
+    }
+
+    #[test]
+    fn automatic_compaction_reaches_the_member() {
+        let retention = |flags: &[&str]| {
+            let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
+            host_config(&config, Path::new("spool"), None, Memory::unlimited().shares())
+                .state
+                .retention
+        };
+        assert_eq!(retention(&[]), None);
+        assert_eq!(retention(&["--auto-compaction-mode=revision"]), None);
+        let day = Duration::from_secs(24 * 3_600);
+        assert_eq!(retention(&["--auto-compaction-retention=24"]), Some(Retention::Period(day)));
+        let thousand = ["--auto-compaction-mode=revision", "--auto-compaction-retention=1000"];
+        let every = Duration::from_secs(300);
+        assert_eq!(retention(&thousand), Some(Retention::Revisions { kept: 1_000, every }));
+    }
+
+    #[test]
+    fn feature_gates_reach_the_member() {
+        let settings = |gates: &str| {
+            let flag = format!("--feature-gates={gates}");
+            let config = Config::from_flags([flag.as_str()]).expect("they are gates");
+            let host = host_config(&config, Path::new("spool"), None, Memory::unlimited().shares());
+            let checkpoints = host.state.lease.checkpoint_every.is_some();
+            let stored = host.state.store_checkpoints;
+            (host.urgent_revocations, host.renewals_wait, checkpoints, stored)
+        };
+        assert_eq!(settings(""), (false, false, false, false));
+        assert_eq!(settings("PriorityRequest=true"), (true, false, false, false));
+        assert_eq!(settings("FastLeaseKeepAlive=false"), (false, true, false, false));
+        assert_eq!(settings("LeaseCheckpoint=true"), (false, false, true, false));
+        let both = "LeaseCheckpoint=true,LeaseCheckpointPersist=true";
+        assert_eq!(settings(both), (false, false, true, true));
+    }
+}

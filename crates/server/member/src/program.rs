@@ -1,0 +1,322 @@
+//! The program: reads arguments, runs a member, and returns an exit code.
+
+mod log;
+mod notify;
+
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::pin::pin;
+use std::process::{Command, ExitCode};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{env, thread};
+
+use config::build_info::{GO_VERSION, architecture, git_sha};
+use config::secrets::without_secrets;
+use config::{
+    BadConfig, Config, Error, Invocation, LogConfig, LogLevel, Misuse, Remark, SHADOWED, Settings,
+    help, parse, usage,
+};
+use datadir::raise_descriptors_max;
+use lifecycle::Next;
+use tokio::runtime::{Builder, Runtime};
+use tokio::signal::unix::{SignalKind, signal};
+use tracing::{Dispatch, Level, error, info, warn};
+
+use self::log::{Log, last_word};
+use crate::failure::End;
+use crate::plan::Settled;
+use crate::serving::Routes;
+use crate::{Assembly, Member};
+
+/// The pause before the program restarts, so that a disk that damages every copy does not keep the
+/// other members busy without a break.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// The exit code of Go's programs when a flag is invalid.
+const EXIT_SYNTAX: u8 = 2;
+
+/// The exit code of Go's programs when they panic.
+const EXIT_PANIC: u8 = 2;
+
+/// The log line of a journal's member that has expired, or was removed.
+const STARTING_AGAIN: &str = "starting again as a new member";
+
+/// Does what the arguments (without the program's name) and the environment ask for: shows the help
+/// or the version, or runs a member until it receives SIGTERM or SIGINT. With `--auto-repair` or
+/// a journal, a damaged engine makes the process execute its own program again. A journal's member
+/// that has expired starts again with a new ID.
+#[must_use]
+pub fn run(
+    arguments: impl IntoIterator<Item = String>,
+    variables: impl IntoIterator<Item = (String, String)>,
+) -> ExitCode {
+    run_of(Assembly::usual(), arguments, variables)
+}
+
+/// Like [`run()`], with a member that is assembled from `assembly`.
+#[must_use]
+pub fn run_of(
+    assembly: Assembly,
+    arguments: impl IntoIterator<Item = String>,
+    variables: impl IntoIterator<Item = (String, String)>,
+) -> ExitCode {
+    let arguments: Vec<String> = arguments.into_iter().collect();
+    let variables: Vec<(String, String)> = variables.into_iter().collect();
+    let notify = variables.iter().find(|(name, _)| name == notify::VARIABLE);
+    let notify = notify.map(|(_, socket)| socket.clone());
+    let settings = match parse(arguments.iter().cloned(), variables) {
+        Ok(Invocation::Help) => return write_out(&help(assembly.commands)),
+        Ok(Invocation::Version) => return write_out(&version(assembly.release)),
+        Ok(Invocation::Run(settings)) => settings,
+        Err(Misuse::Syntax(text)) => {
+            eprint!("{text}\n{}", usage(assembly.commands));
+            return ExitCode::from(EXIT_SYNTAX);
+        }
+        Err(Misuse::Refused(text)) => return refuse(&text),
+        Err(Misuse::Shadowed(name)) => {
+            return give_up(LogLevel::Fatal, SHADOWED, ("environment-variable", &name));
+        }
+    };
+    raise_descriptors_max();
+    let configured = LogConfig::from_settings(&settings)
+        .map_err(Error::from)
+        .and_then(|log| Log::open(&log).map_err(Error::Log))
+        .and_then(|log| Ok((log, Config::from_settings(&settings)?)))
+        .and_then(|(log, config)| {
+            // A part that is not available is reported like an invalid flag.
+            Ok((log, assembly.settle(config)?))
+        });
+    let (log, (settled, routes)) = match configured {
+        Ok(configured) => configured,
+        Err(Error::Config(error @ BadConfig::LogLevel(_))) => {
+            eprintln!("panic: {error}");
+            return ExitCode::from(EXIT_PANIC);
+        }
+        Err(Error::Config(error @ BadConfig::AdvertiseClientUrls)) => {
+            let text = error.to_string();
+            refuse(&text);
+            return give_up(LogLevel::Warn, "advertise client URLs are not set", ("error", &text));
+        }
+        Err(error) => return refuse(&error.to_string()),
+    };
+    let log = Arc::new(log);
+    // A program that embeds members may have installed a log. That log is used then.
+    drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
+    info!("args" = ?without_secrets(&arguments), "Running: ");
+    remark(&settings, &settled.config);
+    serve(settled, routes, notify.as_deref())
+        .map_or_else(|end| go_on(end, &log), |()| ExitCode::SUCCESS)
+}
+
+/// Reports how the member has ended, or executes the program again.
+fn go_on(End { error, next }: End, log: &Log) -> ExitCode {
+    match next {
+        // It has expired during its start, or has routes that cannot be made again.
+        Next::Rejoin => {
+            warn!("{STARTING_AGAIN}");
+            let error = execute_again().to_string();
+            last_word(log, LogLevel::Fatal, "failed to restart", ("error", &error));
+            return ExitCode::FAILURE;
+        }
+        Next::Retire => {
+            warn!("the member has been permanently removed from the cluster");
+            return ExitCode::SUCCESS;
+        }
+        Next::Repair => {
+            error!("error" = %error, "the data of this member is damaged; restarting to repair it");
+            let error = execute_again();
+            warn!("error" = %error, "failed to restart; the next start repairs this member");
+        }
+        Next::Fail | Next::SyncAndFail => {}
+    }
+    let message = match error {
+        Error::Ended(_) => "the member failed",
+        // etcd's message for every error that prevents a start.
+        _ => "discovery failed",
+    };
+    last_word(log, LogLevel::Fatal, message, ("error", &error.to_string()));
+    ExitCode::FAILURE
+}
+
+/// Replaces this process with a new start of the same program. That ends all threads, also those of
+/// a failed engine, and keeps the process id. Returns only if it fails.
+fn execute_again() -> io::Error {
+    thread::sleep(RESTART_PAUSE);
+    match env::current_exe() {
+        Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
+}
+
+/// Runs another service than a member, such as a proxy, as the program: with the log in etcd's
+/// format on standard error, and with a notice to systemd when it is ready. The log has debug lines
+/// if `level` includes them.
+///
+/// `start` returns the future that serves. Its argument becomes true after SIGTERM or SIGINT, and
+/// that future must end then.
+///
+/// # Errors
+///
+/// When `start` fails, or when the system refuses threads or signal handlers.
+pub fn run_service<F, S>(
+    level: Level,
+    start: impl FnOnce(tokio::sync::watch::Receiver<bool>) -> F,
+) -> Result<(), String>
+where
+    F: Future<Output = Result<S, String>>,
+    S: Future<Output = ()>,
+{
+    raise_descriptors_max();
+    let level = if level >= Level::DEBUG { LogLevel::Debug } else { LogLevel::Info };
+    let log = Log::open(&LogConfig { level, ..LogConfig::default() })?;
+    // A program may have installed a log. That log is used then.
+    drop(tracing::dispatcher::set_global_default(Dispatch::new(log)));
+    runtime().map_err(|error| error.to_string())?.block_on(async {
+        let mut told_to_stop = pin!(stop_signal().map_err(|error| error.to_string())?);
+        let (stop, stopping) = tokio::sync::watch::channel(false);
+        let serving = tokio::select! {
+            started = start(stopping) => started?,
+            () = &mut told_to_stop => return Ok(()),
+        };
+        let mut serving = pin!(serving);
+        notify::ready(env::var(notify::VARIABLE).ok().as_deref());
+        tokio::select! {
+            () = &mut serving => return Ok(()),
+            () = told_to_stop => {}
+        }
+        stop.send_replace(true);
+        serving.await;
+        Ok(())
+    })
+}
+
+/// Writes to standard output. `print!` would panic if this fails, for example on a full disk.
+fn write_out(text: &str) -> ExitCode {
+    let mut out = io::stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Ok(()) => ExitCode::SUCCESS,
+        // No message, because the usual reason is a pipe that the reader has closed on purpose.
+        Err(_) => ExitCode::FAILURE,
+    }
+}
+
+#[track_caller]
+fn refuse(text: &str) -> ExitCode {
+    give_up(LogLevel::Warn, "failed to verify flags", ("error", text))
+}
+
+/// Reports an error with the log's default settings, because the configured log is not open.
+#[track_caller]
+fn give_up(level: LogLevel, message: &str, field: (&str, &str)) -> ExitCode {
+    match Log::open(&LogConfig::default()) {
+        Ok(log) => last_word(&log, level, message, field),
+        Err(error) => eprintln!("{message}: {} ({error})", field.1),
+    }
+    ExitCode::FAILURE
+}
+
+fn remark(settings: &Settings, config: &Config) {
+    for remark in &settings.remarks {
+        match remark {
+            Remark::File(path) => info!(
+                "path" = path,
+                "loaded server configuration, other configuration command line flags and \
+                 environment variables will be ignored if provided"
+            ),
+            Remark::Former { setting, replacement } => warn!(
+                "setting" = setting,
+                "replacement" = replacement,
+                "this setting has another name in etcd 3.7"
+            ),
+            Remark::Idle { setting, why } => {
+                warn!("setting" = setting, "reason" = why, "this setting has no effect");
+            }
+            Remark::IgnoredFlag(name) => {
+                warn!("flag" = name, "command-line flag is ignored");
+            }
+            Remark::SpecialVariable { name, value } => {
+                warn!("key" = name, "value" = value, "cannot set special environment variable");
+            }
+            Remark::UnknownKey(key) => {
+                warn!("key" = key, "unrecognized key in the configuration file is ignored");
+            }
+            Remark::UnknownVariable(variable) => {
+                warn!("environment-variable" = variable, "unrecognized environment variable");
+            }
+            Remark::UsedVariable { name, value } => info!(
+                "variable-name" = name,
+                "variable-value" = value,
+                "recognized and used environment variable"
+            ),
+        }
+    }
+    settings.warn(config);
+}
+
+fn serve(settled: Settled, mut routes: Option<Routes>, notify: Option<&str>) -> Result<(), End> {
+    // Routes can be made only once.
+    let can_start_again = routes.is_none();
+    runtime()?.block_on(async {
+        // Without these handlers, a signal during the start would kill the process.
+        let mut told_to_stop = pin!(stop_signal()?);
+        loop {
+            let member = tokio::select! {
+                member = Member::assemble(settled.clone(), routes.take()) => member?,
+                // The member serves no clients yet, so it can end at once.
+                () = &mut told_to_stop => return Ok(()),
+            };
+            notify::ready(notify);
+            let ended = tokio::select! {
+                ended = member.wait() => Some(ended),
+                () = &mut told_to_stop => None,
+            };
+            match ended {
+                None => return Ok(member.stop().await?),
+                Some(Err(end)) if end.next == Next::Rejoin && can_start_again => {
+                    member.stop().await?;
+                    warn!("{STARTING_AGAIN}");
+                }
+                Some(Err(end)) if end.next == Next::SyncAndFail => {
+                    member.stop().await?;
+                    return Err(end);
+                }
+                Some(ended) => return ended,
+            }
+        }
+    })
+}
+
+fn runtime() -> Result<Runtime, Error> {
+    Builder::new_multi_thread().enable_all().build().map_err(|error| {
+        Error::System(format!("the threads of the runtime cannot be started: {error}"))
+    })
+}
+
+/// Installs the handlers for SIGTERM and SIGINT. The future waits for one of these signals.
+fn stop_signal() -> Result<impl Future<Output = ()>, Error> {
+    let mut terminate = handler(SignalKind::terminate())?;
+    let mut interrupt = handler(SignalKind::interrupt())?;
+    Ok(async move {
+        let name = tokio::select! {
+            _ = terminate.recv() => "terminated",
+            _ = interrupt.recv() => "interrupt",
+        };
+        info!("signal" = name, "received signal; shutting down");
+    })
+}
+
+fn handler(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
+    signal(kind)
+        .map_err(|error| Error::System(format!("the signal handlers cannot be installed: {error}")))
+}
+
+/// Four lines as in etcd, because tools read the version from them.
+fn version(release: &str) -> String {
+    let sha = git_sha(release);
+    let (os, arch) = (env::consts::OS, architecture());
+    format!(
+        "etcd Version: {}\nGit SHA: {sha}\nGo Version: {GO_VERSION}\nGo OS/Arch: {os}/{arch}\n",
+        api::VERSION
+    )
+}

@@ -1,0 +1,269 @@
+//! Writes the log in etcd's format.
+//!
+//! Other crates log by `tracing`. Their messages and the names of their fields are etcd's. This
+//! module writes each event as a line: time, level, place in the source code, message, fields.
+
+mod journal;
+mod rotation;
+
+use std::fmt::Write as _;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::panic::Location;
+use std::path::Path;
+
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use serde_json::Value;
+use tracing::field::{Field, Visit};
+use tracing::span::{Attributes, Id, Record};
+use tracing::subscriber::Interest;
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use self::journal::Journal;
+use self::rotation::Rotated;
+use config::{LogConfig, LogFormat, LogLevel, LogOutput};
+
+/// The name of a field whose value is a JSON object with at least one field. The line contains the
+/// object's fields instead of the object. The reason is that an event of `tracing` has room for 32
+/// fields, and some lines of etcd have more.
+pub(crate) const FIELDS: &str = "fields";
+
+/// A subscriber that writes each event as a line. It does not use spans.
+pub(crate) struct Log {
+    level: LogLevel,
+    format: LogFormat,
+    outputs: Mutex<Vec<Output>>,
+}
+
+enum Output {
+    File(File),
+    Journal(Journal),
+    Rotated(Rotated),
+    Stderr,
+    Stdout,
+}
+
+impl Log {
+    /// Opens the outputs. The error has etcd's words.
+    pub(crate) fn open(config: &LogConfig) -> Result<Self, String> {
+        let open = |output: &LogOutput| {
+            let path = match output {
+                LogOutput::Journal => {
+                    return Journal::open(Path::new(journal::SOCKET)).map(Output::Journal);
+                }
+                LogOutput::Stderr => return Ok(Output::Stderr),
+                LogOutput::Stdout => return Ok(Output::Stdout),
+                LogOutput::File(path) => path,
+            };
+            let output = match &config.rotation {
+                Some(rules) => Rotated::open(path, rules).map(Output::Rotated),
+                None => {
+                    let mut options = OpenOptions::new();
+                    options.create(true).append(true).open(path).map(Output::File)
+                }
+            };
+            output.map_err(|error| {
+                let (path, error) = (path.display().to_string(), go::system_words(&error));
+                format!("open sink {path:?}: open {path}: {error}")
+            })
+        };
+        let outputs = config.outputs.iter().map(open).collect::<Result<_, String>>()?;
+        Ok(Self { level: config.level, format: config.format, outputs: Mutex::new(outputs) })
+    }
+
+    /// Writes one line. Errors are ignored, because a member must not stop if its log cannot be
+    /// written.
+    fn write(&self, line: &Line<'_>) {
+        let text = match self.format {
+            LogFormat::Console => line.console(),
+            LogFormat::Json => line.json(),
+        };
+        for output in &mut *self.outputs.lock() {
+            drop(match output {
+                Output::File(file) => file.write_all(text.as_bytes()),
+                Output::Journal(journal) => journal
+                    .send(line.level, line.caller, &text)
+                    .or_else(|_| io::stderr().write_all(text.as_bytes())),
+                Output::Rotated(file) => file.write(text.as_bytes()),
+                Output::Stderr => io::stderr().write_all(text.as_bytes()),
+                Output::Stdout => io::stdout().write_all(text.as_bytes()),
+            });
+        }
+    }
+}
+
+impl Subscriber for Log {
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        if self.enabled(metadata) { Interest::always() } else { Interest::never() }
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event() && level_of(metadata) >= self.level
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        // All spans share this id, because the log does not use them. An id must not be 0.
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+
+    fn event(&self, event: &Event<'_>) {
+        let metadata = event.metadata();
+        let caller = caller(metadata.file().unwrap_or("unknown"), metadata.line().unwrap_or(0));
+        let mut line = Line::new(level_of(metadata), &caller);
+        event.record(&mut line);
+        self.write(&line);
+    }
+
+    fn enter(&self, _: &Id) {}
+
+    fn exit(&self, _: &Id) {}
+}
+
+/// The folder of etcdd's crates, as the compiler names it. The path is relative if this workspace
+/// is built, and absolute if another workspace uses these crates.
+const CRATES: &str = file!().split_at(file!().len() - "server/member/src/program/log.rs".len()).0;
+
+/// Whether a source file belongs to etcdd, or to a program that is built on it. The paths of such a
+/// program are relative to its workspace. Those of libraries are absolute.
+fn is_ours(file: &str) -> bool {
+    file.starts_with(CRATES) || Path::new(file).is_relative()
+}
+
+/// The level of an event. Information from other libraries has the level `Debug`, because it only
+/// helps to find a fault.
+fn level_of(metadata: &Metadata<'_>) -> LogLevel {
+    let is_ours = metadata.file().is_some_and(is_ours);
+    match *metadata.level() {
+        Level::ERROR => LogLevel::Error,
+        Level::WARN => LogLevel::Warn,
+        Level::INFO if is_ours => LogLevel::Info,
+        _ => LogLevel::Debug,
+    }
+}
+
+/// `crate/file.rs:line` for a file in a crate's `src`, otherwise `file.rs:line`.
+fn caller(file: &str, line: u32) -> String {
+    let names: Vec<&str> = file.split('/').collect();
+    let name = names.last().unwrap_or(&file);
+    let of_crate = names.iter().rposition(|name| *name == "src").filter(|at| *at > 0);
+    match of_crate {
+        Some(src) => format!("{}/{name}:{line}", names[src - 1]),
+        None => format!("{name}:{line}"),
+    }
+}
+
+/// A line that is being built.
+struct Line<'a> {
+    level: LogLevel,
+    time: String,
+    caller: &'a str,
+    message: String,
+    /// The fields, each after a comma.
+    fields: String,
+}
+
+impl<'a> Line<'a> {
+    fn new(level: LogLevel, caller: &'a str) -> Self {
+        let time = go::log_time(Timestamp::now(), 6);
+        Self { level, time, caller, message: String::new(), fields: String::new() }
+    }
+
+    fn json(&self) -> String {
+        format!(
+            "{{\"level\":\"{}\",\"ts\":\"{}\",\"caller\":{},\"msg\":{}{}}}\n",
+            self.level.word(),
+            self.time,
+            quoted(self.caller),
+            quoted(&self.message),
+            self.fields
+        )
+    }
+
+    fn console(&self) -> String {
+        let (level, message) = (self.level.word(), &self.message);
+        let mut text = format!("{}\t{level}\t{}\t{message}", self.time, self.caller);
+        if let Some(fields) = self.fields.strip_prefix(',') {
+            text.push_str("\t{");
+            text.push_str(fields);
+            text.push('}');
+        }
+        text.push('\n');
+        text
+    }
+
+    fn add(&mut self, name: &str, value: &str) {
+        self.fields.push(',');
+        self.fields.push_str(&quoted(name));
+        self.fields.push(':');
+        self.fields.push_str(value);
+    }
+}
+
+impl Visit for Line<'_> {
+    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
+        if field.name() == "message" {
+            write!(self.message, "{value:?}").expect("a string takes everything");
+            return;
+        }
+        let text = format!("{value:?}");
+        if field.name() == FIELDS
+            && let Some(fields) = text.strip_prefix('{').and_then(|text| text.strip_suffix('}'))
+        {
+            self.fields.push(',');
+            self.fields.push_str(fields);
+            return;
+        }
+        // A list of strings or numbers has the same text in Rust and in JSON.
+        let is_list = text.starts_with('[') && serde_json::from_str::<Value>(&text).is_ok();
+        let value = if is_list { text } else { quoted(&text) };
+        self.add(field.name(), &value);
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "message" {
+            self.message.push_str(value);
+        } else {
+            self.add(field.name(), &quoted(value));
+        }
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.add(field.name(), &value.to_string());
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.add(field.name(), &value.to_string());
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.add(field.name(), &value.to_string());
+    }
+
+    fn record_f64(&mut self, field: &Field, value: f64) {
+        self.add(field.name(), &Value::from(value).to_string());
+    }
+}
+
+fn quoted(text: &str) -> String {
+    Value::from(text).to_string()
+}
+
+/// Writes why the program ends, even if the configured level excludes the line. The line names the
+/// caller's place in the source code.
+#[track_caller]
+pub(crate) fn last_word(log: &Log, level: LogLevel, message: &str, (name, value): (&str, &str)) {
+    let place = Location::caller();
+    let caller = caller(place.file(), place.line());
+    let mut line = Line::new(level, &caller);
+    message.clone_into(&mut line.message);
+    line.add(name, &quoted(value));
+    log.write(&line);
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,190 @@
+//! Writes to the journal of systemd, with its native protocol: a datagram of fields for each line.
+
+use std::io;
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+
+use config::LogLevel;
+
+/// The socket of the journal.
+pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
+
+/// The name under which `journalctl --identifier` finds the lines. As in etcd, it is that of the
+/// program's file.
+fn identifier() -> String {
+    let program = std::env::args_os().next().map(PathBuf::from);
+    let name = program.as_deref().and_then(Path::file_name);
+    name.map_or_else(|| "etcdd".to_owned(), |name| name.to_string_lossy().into_owned())
+}
+
+/// The journal behind a socket.
+#[derive(Debug)]
+pub(super) struct Journal {
+    /// Not connected, so that it also reaches a journal that was started again.
+    socket: UnixDatagram,
+    path: PathBuf,
+    identifier: String,
+}
+
+impl Journal {
+    /// Checks that the journal exists. The error has etcd's words.
+    pub(super) fn open(path: &Path) -> Result<Self, String> {
+        let connected = UnixDatagram::unbound().and_then(|socket| socket.connect(path));
+        let socket = connected.and_then(|()| UnixDatagram::unbound()).map_err(|error| {
+            let (path, error) = (path.display(), go::system_words(&error));
+            format!("can't find journal (dial unixgram {path}: connect: {error})")
+        })?;
+        Ok(Self { socket, path: path.to_owned(), identifier: identifier() })
+    }
+
+    /// Sends a line of the log. `caller` is the crate and the place in its source code.
+    pub(super) fn send(&self, level: LogLevel, caller: &str, line: &str) -> io::Result<()> {
+        let (package, _) = caller.rsplit_once('/').unwrap_or((".", caller));
+        let mut message = Vec::new();
+        for (name, value) in [
+            ("PRIORITY", priority(level)),
+            ("MESSAGE", line.trim_end()),
+            ("PACKAGE", package),
+            ("SYSLOG_IDENTIFIER", &self.identifier),
+        ] {
+            push(&mut message, name, value);
+        }
+        match self.socket.send_to(&message, &self.path) {
+            Ok(_) => Ok(()),
+            Err(error) if is_too_long(&error) => self.send_file(&message),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends fields that are too long for a datagram, in a file without a name. The journal accepts
+    /// it if its content can no longer change.
+    #[cfg(target_os = "linux")]
+    fn send_file(&self, message: &[u8]) -> io::Result<()> {
+        use std::io::Write as _;
+        use std::os::fd::AsFd as _;
+
+        use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+        use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+
+        let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+        let mut file = std::fs::File::from(memfd_create("etcdd-log", flags)?);
+        file.write_all(message)?;
+        let seals = SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE | SealFlags::SEAL;
+        fcntl_add_seals(&file, seals)?;
+        let socket = UnixDatagram::unbound()?;
+        socket.connect(&self.path)?;
+        let files = [file.as_fd()];
+        let mut space = [std::mem::MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        assert!(control.push(SendAncillaryMessage::ScmRights(&files)), "the space is for one file");
+        sendmsg(&socket, &[], &mut control, SendFlags::empty())?;
+        Ok(())
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn send_file(&self, _: &[u8]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+fn is_too_long(error: &io::Error) -> bool {
+    let errors = [rustix::io::Errno::MSGSIZE, rustix::io::Errno::NOBUFS];
+    errors.iter().any(|known| error.raw_os_error() == Some(known.raw_os_error()))
+}
+
+/// The level as a number of syslog.
+fn priority(level: LogLevel) -> &'static str {
+    match level {
+        LogLevel::Debug => "7",
+        LogLevel::Info => "6",
+        LogLevel::Warn => "4",
+        LogLevel::Error => "3",
+        LogLevel::Panic | LogLevel::Fatal => "2",
+    }
+}
+
+/// Adds a field. A value of several lines has its length before it.
+fn push(message: &mut Vec<u8>, name: &str, value: &str) {
+    message.extend(name.as_bytes());
+    if value.contains('\n') {
+        message.push(b'\n');
+        message.extend(u64::try_from(value.len()).expect("a length has 64 bits").to_le_bytes());
+    } else {
+        message.push(b'=');
+    }
+    message.extend(value.as_bytes());
+    message.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use super::{Journal, push};
+    use config::LogLevel;
+
+    #[test]
+    fn the_journal_receives_fields() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let path = folder.path().join("socket");
+        let error = Journal::open(&path).expect_err("there is no journal");
+        assert!(error.starts_with("can't find journal (dial unixgram /"), "{error}");
+        assert!(error.ends_with("socket: connect: no such file or directory)"), "{error}");
+
+        let listener = UnixDatagram::bind(&path).expect("it is free");
+        let journal = Journal::open(&path).expect("there is a listener");
+        journal.send(LogLevel::Warn, "server/run.rs:7", "{\"a\":1}\n").expect("it is sent");
+        let mut buffer = [0; 512];
+        let length = listener.recv(&mut buffer).expect("a message was sent");
+        let text = String::from_utf8_lossy(&buffer[..length]);
+        let (fields, identifier) = text.split_once("SYSLOG_IDENTIFIER=").expect("it has a name");
+        assert_eq!(fields, "PRIORITY=4\nMESSAGE={\"a\":1}\nPACKAGE=server\n");
+        assert!(identifier.len() > 1 && identifier.ends_with('\n'), "{identifier}");
+
+        // A journal that was started again has another socket at the same path.
+        drop(listener);
+        std::fs::remove_file(&path).expect("it exists");
+        journal.send(LogLevel::Info, "a.rs:1", "lost").expect_err("no journal listens");
+        let listener = UnixDatagram::bind(&path).expect("it is free");
+        journal.send(LogLevel::Info, "a.rs:1", "arrives").expect("it is sent");
+        let length = listener.recv(&mut buffer).expect("a message was sent");
+        assert!(buffer[..length].starts_with(b"PRIORITY=6\nMESSAGE=arrives\nPACKAGE=.\n"));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_long_line_is_sent_as_a_file() {
+        use std::io::{IoSliceMut, Read as _, Seek as _};
+
+        use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let path = folder.path().join("socket");
+        let listener = UnixDatagram::bind(&path).expect("it is free");
+        let journal = Journal::open(&path).expect("there is a listener");
+        let long = "x".repeat(16 << 20);
+        journal.send(LogLevel::Info, "a.rs:1", &long).expect("it is sent");
+        let mut space = [std::mem::MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let mut buffer = [0; 16];
+        let mut slices = [IoSliceMut::new(&mut buffer)];
+        let received = recvmsg(&listener, &mut slices, &mut control, RecvFlags::empty());
+        assert_eq!(received.expect("a message was sent").bytes, 0);
+        let files = control.drain().find_map(|message| match message {
+            RecvAncillaryMessage::ScmRights(mut files) => files.next(),
+            _ => None,
+        });
+        let mut file = std::fs::File::from(files.expect("a file was sent"));
+        let mut text = String::new();
+        file.rewind().expect("it is a file");
+        file.read_to_string(&mut text).expect("it is text");
+        assert!(text.starts_with(&format!("PRIORITY=6\nMESSAGE={long}\nPACKAGE=.\n")));
+    }
+
+    #[test]
+    fn values_of_several_lines_have_a_length() {
+        let mut message = Vec::new();
+        push(&mut message, "MESSAGE", "a\nb");
+        assert_eq!(message, b"MESSAGE\n\x03\0\0\0\0\0\0\0a\nb\n");
+    }
+}

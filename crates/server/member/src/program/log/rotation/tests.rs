@@ -1,0 +1,107 @@
+use std::fs;
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use flate2::read::GzDecoder;
+use jiff::Timestamp;
+
+use super::{Full, Rotated, full_name};
+use config::Rotation;
+
+const UNLIMITED: Rotation = Rotation {
+    bytes_max: 10,
+    files_max: usize::MAX,
+    age_max: None,
+    is_local_time: false,
+    compresses: false,
+};
+
+fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).expect("it is a directory");
+    let name = |entry: std::io::Result<fs::DirEntry>| {
+        entry.expect("it can be read").file_name().into_string().expect("it is text")
+    };
+    let mut names: Vec<String> = entries.map(name).collect();
+    names.sort_unstable();
+    names
+}
+
+#[test]
+fn a_full_file_is_renamed() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let path = folder.path().join("logs/etcd.log");
+    let mut log = Rotated::open(&path, &UNLIMITED).expect("it can be created");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("it is ours");
+    for line in ["one\n", "two\n", "a line that is too long\n", "three\n"] {
+        log.write(line.as_bytes()).expect("it can be written");
+    }
+    drop(log);
+    let directory = folder.path().join("logs");
+    let files = names(&directory);
+    assert_eq!(files.len(), 3, "{files:?}");
+    assert_eq!(files[2], "etcd.log");
+    let text = |name: &String| fs::read_to_string(directory.join(name)).expect("it is text");
+    let texts: Vec<String> = files.iter().map(text).collect();
+    assert_eq!(texts, ["one\ntwo\n", "a line that is too long\n", "three\n"]);
+    let mode = fs::metadata(&path).expect("it exists").permissions().mode();
+    assert_eq!(mode & 0o777, 0o640, "the new file has the permissions of the old one");
+
+    // A member that starts again continues the file.
+    let mut log = Rotated::open(&path, &UNLIMITED).expect("it exists");
+    log.write(b"4\n").expect("it can be written");
+    assert_eq!(fs::read_to_string(&path).expect("it is text"), "three\n4\n");
+    log.write(b"five\n").expect("it can be written");
+    assert_eq!(fs::read_to_string(&path).expect("it is text"), "five\n");
+}
+
+#[test]
+fn names_are_those_of_etcds_library() {
+    let now: Timestamp = "2026-01-31T23:59:59.0126Z".parse().expect("it is a time");
+    for (path, name) in [
+        ("/var/log/etcd.log", "/var/log/etcd-2026-01-31T23-59-59.012.log"),
+        ("etcd", "etcd-2026-01-31T23-59-59.012"),
+        ("a.b/etcd.x.log", "a.b/etcd.x-2026-01-31T23-59-59.012.log"),
+    ] {
+        assert_eq!(full_name(Path::new(path), false, now), Path::new(name));
+    }
+}
+
+#[test]
+fn old_files_are_compressed_and_deleted() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let path = folder.path().join("etcd.log");
+    let now: Timestamp = "2026-01-10T00:00:00Z".parse().expect("it is a time");
+    let file = |name: &str| fs::write(folder.path().join(name), name).expect("it can be written");
+    let others = ["etcd-notes.log", "etcd.log", "other-2026-01-09T00-00-00.000.log"];
+    others.into_iter().for_each(file);
+    for day in ["01", "02", "07", "08", "09"] {
+        file(&format!("etcd-2026-01-{day}T00-00-00.000.log"));
+    }
+    let tidy = |rules: Rotation| {
+        Full::of(&path, &rules).tidy(now).expect("the files can be changed");
+        let names = names(folder.path()).into_iter();
+        names.filter(|name| !others.contains(&name.as_str())).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(tidy(UNLIMITED).split(' ').count(), 5);
+    assert_eq!(
+        tidy(Rotation { files_max: 4, ..UNLIMITED }),
+        "etcd-2026-01-02T00-00-00.000.log etcd-2026-01-07T00-00-00.000.log \
+         etcd-2026-01-08T00-00-00.000.log etcd-2026-01-09T00-00-00.000.log"
+    );
+    let five_days = Some(Duration::from_secs(5 * 86_400));
+    assert_eq!(
+        tidy(Rotation { age_max: five_days, compresses: true, ..UNLIMITED }),
+        "etcd-2026-01-07T00-00-00.000.log.gz etcd-2026-01-08T00-00-00.000.log.gz \
+         etcd-2026-01-09T00-00-00.000.log.gz"
+    );
+    // Compressed files count, too.
+    let last = "etcd-2026-01-09T00-00-00.000.log";
+    assert_eq!(tidy(Rotation { files_max: 1, ..UNLIMITED }), format!("{last}.gz"));
+    let file = fs::File::open(folder.path().join(format!("{last}.gz"))).expect("it exists");
+    let mut text = String::new();
+    GzDecoder::new(file).read_to_string(&mut text).expect("it is compressed text");
+    assert_eq!(text, last);
+    assert_eq!(names(folder.path()).len(), 1 + others.len());
+}

@@ -1,0 +1,93 @@
+use std::fs;
+use std::time::Duration;
+
+use serde_json::Value;
+use tracing::subscriber::with_default;
+use tracing::{debug, info, warn};
+
+use super::{CRATES, Log, caller, is_ours, last_word};
+use config::{LogConfig, LogFormat, LogLevel, LogOutput};
+
+/// The lines that `what` logs in this format.
+fn written(level: LogLevel, format: LogFormat, what: impl FnOnce(Log)) -> String {
+    // All threads share the cache in which `tracing` notes whether a line is enabled.
+    static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _turn = TURN.lock();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let path = dir.path().join("log");
+    let outputs = vec![LogOutput::File(path.clone())];
+    let config = LogConfig { level, format, outputs, rotation: None };
+    what(Log::open(&config).expect("the file can be made"));
+    fs::read_to_string(path).expect("it is text")
+}
+
+fn talk(log: Log) {
+    with_default(log, || {
+        debug!("quiet");
+        info!("member-id" = %"8e9e", count = 3, ok = true, "urls" = ?["http://a:1"], "said \"it\"");
+        warn!("took" = ?Duration::from_millis(12), "slow");
+    });
+}
+
+#[test]
+fn lines_are_json() {
+    let text = written(LogLevel::Info, LogFormat::Json, talk);
+    let lines: Vec<Value> =
+        text.lines().map(|line| serde_json::from_str(line).expect("it is JSON")).collect();
+    assert_eq!(lines.len(), 2, "{text}");
+    assert_eq!(lines[0]["level"], "info");
+    assert_eq!(lines[0]["msg"], "said \"it\"");
+    assert_eq!(lines[0]["member-id"], "8e9e");
+    assert_eq!(lines[0]["count"], 3);
+    assert_eq!(lines[0]["ok"], true);
+    assert_eq!(lines[0]["urls"][0], "http://a:1");
+    assert_eq!(lines[1]["took"], "12ms");
+    let caller = lines[0]["caller"].as_str().expect("it is text");
+    assert!(caller.starts_with("member/tests.rs:"), "{caller}");
+    assert!(text.starts_with("{\"level\":\"info\",\"ts\":\"2"), "{text}");
+}
+
+#[test]
+fn an_object_of_fields_is_part_of_the_line() {
+    let count = || info!(one = 1, fields = %r#"{"two":2,"three":["3"]}"#, "counted");
+    let text = written(LogLevel::Info, LogFormat::Json, |log| with_default(log, count));
+    let end = "\"msg\":\"counted\",\"one\":1,\"two\":2,\"three\":[\"3\"]}\n";
+    assert!(text.ends_with(end), "{text}");
+}
+
+#[test]
+fn lines_are_text() {
+    let text = written(LogLevel::Warn, LogFormat::Console, talk);
+    let parts: Vec<&str> = text.trim_end().split('\t').collect();
+    assert_eq!(parts[1], "warn");
+    assert_eq!(parts[3..], ["slow", "{\"took\":\"12ms\"}"]);
+    assert!(!written(LogLevel::Debug, LogFormat::Console, talk).contains("\tsaid it"));
+    assert!(written(LogLevel::Debug, LogFormat::Console, talk).contains("\tquiet\n"));
+}
+
+#[test]
+fn the_end_is_always_written() {
+    let text = written(LogLevel::Fatal, LogFormat::Json, |log| {
+        last_word(&log, LogLevel::Warn, "the end", ("why", "a reason"));
+    });
+    let line: Value = serde_json::from_str(&text).expect("it is JSON");
+    assert_eq!((&line["level"], &line["why"]), (&"warn".into(), &"a reason".into()));
+    let caller = line["caller"].as_str().expect("it is text");
+    assert!(caller.starts_with("member/tests.rs:"), "the line names its caller: {caller}");
+}
+
+#[test]
+fn the_caller_is_a_crate_and_a_file() {
+    assert_eq!(caller("crates/transport/grpc/src/link.rs", 7), "grpc/link.rs:7");
+    assert_eq!(caller("crates/server/member/src/config/flags.rs", 7), "member/flags.rs:7");
+    assert_eq!(caller("/home/x/h2-0.4/src/proto/streams.rs", 7), "h2-0.4/streams.rs:7");
+    assert_eq!(caller("main.rs", 7), "main.rs:7");
+}
+
+#[test]
+fn programs_that_embed_the_server_do_not_count_as_libraries() {
+    for file in [file!(), &format!("{CRATES}server/host/src/lib.rs"), "src/main.rs"] {
+        assert!(is_ours(file), "{file}");
+    }
+    assert!(!is_ours("/home/x/registry/src/h2-0.4/src/proto/streams.rs"));
+}

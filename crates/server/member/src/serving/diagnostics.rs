@@ -1,0 +1,68 @@
+//! Starts the profiles and the tracers that the configuration asks for.
+
+#[cfg(feature = "distributed-tracing")]
+mod spans;
+
+use std::sync::Arc;
+
+use axum::Router;
+use futures_util::future::BoxFuture;
+use services::Tracer;
+use tracing::info;
+
+use crate::{BadConfig, DiagnosticsConfig, TracingConfig};
+
+/// Makes the future that sends the waiting spans to their collector.
+type Flush = Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// The optional pages and the tracers of a member.
+#[derive(Default)]
+pub(crate) struct Diagnostics {
+    pub(crate) pages: Router,
+    pub(crate) tracers: Vec<Arc<dyn Tracer>>,
+    flush: Option<Flush>,
+}
+
+impl Diagnostics {
+    /// Must be called before the engine is opened, so that heap profiles contain its memory.
+    pub(crate) fn start(config: &DiagnosticsConfig) -> Result<Self, BadConfig> {
+        let mut started = Self::default();
+        #[cfg(feature = "profile")]
+        if config.profiles {
+            profile::sample_heap();
+            started.pages = debug::profile_pages(&config::secrets::command_line());
+            info!("path" = "/debug/pprof", "pprof is enabled");
+        }
+        #[cfg(feature = "front-debug")]
+        if config.call_log {
+            let log = debug::CallLog::default();
+            started.pages = started.pages.merge(log.pages());
+            started.tracers.push(Arc::new(log));
+        }
+        if let Some(tracing) = &config.tracing {
+            let (tracer, flush) = distributed_tracer(tracing).map_err(BadConfig::Tracing)?;
+            started.tracers.push(tracer);
+            started.flush = Some(flush);
+            info!("distributed tracing setup enabled");
+        }
+        Ok(started)
+    }
+
+    /// Sends the spans that still wait.
+    pub(crate) async fn stop(self) {
+        if let Some(flush) = self.flush {
+            flush().await;
+        }
+    }
+}
+
+#[cfg(feature = "distributed-tracing")]
+fn distributed_tracer(config: &TracingConfig) -> Result<(Arc<dyn Tracer>, Flush), String> {
+    let spans = spans::Spans::start(config)?;
+    Ok((Arc::new(spans.clone()), Box::new(|| Box::pin(spans.stop()))))
+}
+
+#[cfg(not(feature = "distributed-tracing"))]
+fn distributed_tracer(_: &TracingConfig) -> Result<(Arc<dyn Tracer>, Flush), String> {
+    Err("it is not compiled in: build with the feature distributed-tracing".to_owned())
+}

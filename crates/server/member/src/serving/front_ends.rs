@@ -1,0 +1,112 @@
+//! Puts the front ends that are compiled in before a member's API.
+
+use api::Api;
+use port::{Access, Options, Port};
+
+/// The service of the client URLs.
+#[cfg(feature = "front-grpc")]
+pub(crate) type ClientPort = Port<grpc::Grpc>;
+
+/// The service of the client URLs.
+#[cfg(not(feature = "front-grpc"))]
+pub(crate) type ClientPort = Port<port::NoCalls>;
+
+/// The settings of the front ends.
+pub(crate) struct FrontEnds {
+    pub(crate) access: Access,
+    pub(crate) options: Options,
+    /// `--enable-grpc-gateway`
+    pub(crate) has_gateway: bool,
+    /// `--enable-v2`
+    pub(crate) has_v2: bool,
+    /// `--enable-console`
+    pub(crate) console: Option<ConsoleSettings>,
+}
+
+/// What the console needs to know about its member.
+#[cfg_attr(not(feature = "front-console"), expect(dead_code, reason = "the console is left out"))]
+pub(crate) struct ConsoleSettings {
+    pub(crate) name: String,
+    pub(crate) asks_for_certificates: bool,
+    /// The advertised ones.
+    pub(crate) client_urls: Vec<String>,
+    pub(crate) host_whitelist: Vec<String>,
+}
+
+impl FrontEnds {
+    /// The API with the locks and the metrics of the front ends, and the port that serves it.
+    #[cfg_attr(
+        not(all(feature = "front-console", feature = "front-gateway", feature = "front-v2")),
+        expect(unused_variables, reason = "some settings are for front ends that are left out")
+    )]
+    pub(crate) fn serve(self, api: Api) -> (Api, ClientPort) {
+        let Self { access, options, has_gateway, has_v2, console } = self;
+        #[cfg(feature = "front-locks")]
+        let api = api.with_locks(concurrency::over);
+        #[cfg(feature = "front-v2")]
+        let v2 = has_v2.then(|| {
+            tracing::info!("serving the v2 API at the client URLs");
+            v2::V2::new(api.v2_store(), api.services(), &options)
+        });
+
+        // The gateway and the console make gRPC calls, even if the port does not offer them.
+        #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
+        let calls = grpc::Grpc::new(api.services(), options);
+        #[cfg(feature = "front-grpc")]
+        let port = Port::new(calls.clone(), access);
+        #[cfg(not(feature = "front-grpc"))]
+        let port = Port::new(port::NoCalls, access);
+        #[cfg(feature = "front-gateway")]
+        let port = if has_gateway { port.with(gateway::Gateway::new(calls.clone())) } else { port };
+        #[cfg(feature = "front-console")]
+        let console = console.map(|settings| (settings, calls.clone()));
+        #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
+        let api = api.with_metrics(move |page| calls.show(page));
+        #[cfg(feature = "front-console")]
+        let port = match console {
+            Some((settings, calls)) => port.with(settings.serve(calls, api.clone())),
+            None => port,
+        };
+        #[cfg(feature = "front-v2")]
+        let port = match v2 {
+            Some(v2) => port.with(v2),
+            None => port,
+        };
+
+        #[cfg(feature = "front-debug")]
+        let port = port.with_router(vars_page(api.clone()));
+        #[cfg(feature = "profile")]
+        let api = api.with_metrics(debug::show_allocations);
+
+        let port = port.with_router(api.pages());
+        (api, port)
+    }
+}
+
+#[cfg(feature = "front-console")]
+impl ConsoleSettings {
+    fn serve(self, calls: grpc::Grpc, api: Api) -> console::Console {
+        let Self { name, asks_for_certificates, client_urls, host_whitelist } = self;
+        tracing::info!("path" = "/console/", "serving the console at the client URLs");
+        let certificates = if asks_for_certificates {
+            console::ClientCertificates::Required
+        } else {
+            console::ClientCertificates::Optional
+        };
+        let source = console::Source::member(&name, api.services(), certificates)
+            .with_etcdctl_flags(vec![format!("--endpoints={}", client_urls.join(","))])
+            .with_metrics(move || {
+                let api = api.clone();
+                Box::pin(async move { api.metrics_text().await })
+            });
+        console::Console::new(calls, source, &[client_urls, host_whitelist].concat())
+    }
+}
+
+#[cfg(feature = "front-debug")]
+fn vars_page(api: Api) -> axum::Router {
+    debug::vars_page(config::secrets::command_line(), move || {
+        let api = api.clone();
+        async move { vec![("raft.status", api.raft_status().await)] }
+    })
+}

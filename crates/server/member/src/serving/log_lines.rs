@@ -1,0 +1,113 @@
+//! etcd's log lines about the start of a member. Tools wait for some of them.
+
+use config::Config;
+use host::Handle;
+use lifecycle::Contents;
+use tracing::{info, warn};
+use units::NodeId;
+use urls::Urls;
+
+use crate::plan::Plan;
+
+/// etcd warns of higher limits than these, and operators search their logs for its lines.
+const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
+const RECOMMENDED_QUOTA_BYTES: u64 = 8 << 30;
+
+/// Logs the settings, and warns if a limit is very high or a part keeps nothing on disk.
+pub(crate) fn starting(Plan { config, chosen, release, .. }: &Plan, data: &Contents) {
+    let (kind, message) = if data.has_log {
+        ("member", "server has already been initialized")
+    } else {
+        ("empty", "Initialize and start etcd server")
+    };
+    info!("data-dir" = %config.data_dir.display(), "dir-type" = kind, "{message}");
+    let fields = config.shown(data.has_log, release);
+    let fields = fields.into_iter().map(|(name, value)| format!("\"{name}\":{value}"));
+    // One field for all; see `log::FIELDS`.
+    let fields = format!("{{{}}}", fields.collect::<Vec<_>>().join(","));
+    info!(fields = %fields, "starting an etcd server");
+    match config.local_address() {
+        Some(address) => info!("LocalAddr" = %address, "setting member local address"),
+        None if config.set_member_local_addr => warn!(
+            "advertise-peer-urls" = ?config.advertise_peer_urls.to_strings(),
+            "unable to set a member local address due to lack of suitable local addresses"
+        ),
+        None => {}
+    }
+    if config.request_bytes_max > RECOMMENDED_REQUEST_BYTES {
+        warn!(
+            "max-request-bytes" = config.request_bytes_max,
+            "recommended-request-bytes" = RECOMMENDED_REQUEST_BYTES,
+            "exceeded recommended request limit"
+        );
+    }
+    if config.quota_bytes > Some(RECOMMENDED_QUOTA_BYTES) {
+        warn!(
+            "quota-size-bytes" = config.quota_bytes,
+            "quota-maximum-size-bytes" = RECOMMENDED_QUOTA_BYTES,
+            "quota exceeds the maximum value"
+        );
+    }
+    if let Some(connector) = &chosen.journal {
+        info!("journal" = %connector, "connecting to the journal");
+    } else if !chosen.stores.log.is_durable() || !chosen.stores.engine.is_durable() {
+        warn!(
+            "raft-log" = chosen.stores.names.log,
+            "backend" = chosen.stores.names.engine,
+            "in-memory storage: all data and raft votes are lost when this member exits; as one of \
+             several members it can lose data that the cluster has acknowledged"
+        );
+    }
+}
+
+/// Logs the peer URLs, and the client URLs that are served after the member has joined its cluster.
+pub(crate) fn serving_peers(config: &Config, id: NodeId) {
+    let metrics = config.listen_metrics_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
+    info!(
+        "local-member-id" = %id,
+        "initial-advertise-peer-urls" = ?config.advertise_peer_urls.to_strings(),
+        "listen-peer-urls" = ?config.listen_peer_urls.to_strings(),
+        "advertise-client-urls" = ?config.advertise_client_urls.to_strings(),
+        "listen-client-urls" = ?config.listen_client_urls.to_strings(),
+        "listen-metrics-urls" = ?metrics,
+        "now serving peer/client/metrics"
+    );
+    peer_traffic(config, "serving");
+}
+
+pub(crate) fn peer_traffic(config: &Config, doing: &str) {
+    for url in config.listen_peer_urls.iter() {
+        info!("address" = url.address(), "{doing} peer traffic");
+    }
+}
+
+/// Logs that the cluster knows this member. Warns if the cluster has users whose permissions the
+/// peer URLs do not protect.
+pub(crate) fn joined(Plan { config, security, .. }: &Plan, handle: &Handle) {
+    if handle.peek(|state| state.auth.is_enabled()) {
+        security.warn_of_open_peer_urls(&config.listen_peer_urls);
+    }
+    let identity = handle.identity();
+    let client_urls = config.advertise_client_urls.to_strings().join(" ");
+    info!(
+        "local-member-id" = %identity.node,
+        "local-member-attributes" = format!("{{Name:{} ClientURLs:[{client_urls}]}}", config.name),
+        "cluster-id" = %identity.cluster,
+        "publish-timeout" = ?config.request_timeout(),
+        "published local member to cluster through raft"
+    );
+}
+
+/// Logs the client URLs, and whether they use TLS.
+pub(crate) fn serving_clients(config: &Config) {
+    info!("ready to serve client requests");
+    info!("service" = "", "status" = "SERVING", "grpc service status changed");
+    for url in config.listen_client_urls.iter() {
+        let how = if url.is_secure() {
+            "serving client traffic securely"
+        } else {
+            "serving client traffic insecurely; this is strongly discouraged!"
+        };
+        info!("traffic" = "grpc+http", "address" = url.address(), "{how}");
+    }
+}

@@ -1,0 +1,85 @@
+//! Makes the API of a member from its configuration.
+
+use api::{Api, Feature, Logins, ProgramInfo};
+use config::build_info::GO_VERSION;
+use config::{Config, Error};
+use host::Handle;
+use identity::{AuthToken, Passwords};
+use port::{Access, MetricsLevel};
+use tokio::sync::watch;
+
+use super::diagnostics::Diagnostics;
+use super::front_ends::{ClientPort, ConsoleSettings, FrontEnds};
+use crate::plan::Plan;
+
+/// How users log in. Reads the files with the keys of tokens.
+pub(super) fn logins(config: &Config) -> Result<Logins, Error> {
+    let tokens = AuthToken::parse(&config.auth_token);
+    Ok(Logins {
+        tokens: tokens.map_err(|error| Error::Bootstrap(error.to_string()))?,
+        passwords: Passwords::new(config.bcrypt_cost),
+        by_certificate: config.client_tls.asks_clients,
+    })
+}
+
+/// The API of a member, and the service of its client URLs. Its metrics show facts about the
+/// program, and settings.
+pub(super) fn api_of(
+    handle: &Handle,
+    plan: &Plan,
+    logins: Logins,
+    diagnostics: &Diagnostics,
+    (stopping, wait): (watch::Receiver<bool>, watch::Receiver<Option<String>>),
+) -> (Api, ClientPort) {
+    let (config, limits) = (&plan.config, api_options(plan));
+    let (gates, release) = (config.features().into_iter(), plan.release);
+    let features = gates.map(|(name, stage, is_on)| Feature { name, stage, is_on }).collect();
+    let facts = ProgramInfo { features, runtime: GO_VERSION, release };
+    let mut introduction = host::Introduction::default();
+    introduction.release = release.to_owned();
+    introduction.is_replica = config.cluster.learner_serves;
+    handle.introduce(introduction);
+    let api = Api::new(handle.clone(), limits, logins, stopping.clone())
+        .with_facts(facts)
+        .with_wait(wait);
+    let api = if config.cluster.learner_serves { api.with_serving_learner() } else { api };
+    let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };
+    let settings = config.shared_settings();
+    let api = api.with_metrics(move |page| {
+        for (name, value) in &settings {
+            page.add("etcdd_setting", &[("name", *name), ("value", value.as_str())], true);
+        }
+    });
+    let mut options = port::Options::new(limits.message_bytes_max(), stopping);
+    // A member drops a call when its client cancels it.
+    options.reads_timeouts = false;
+    options.slow_request = config.warning_request_duration;
+    options.metrics =
+        if config.extensive_metrics { MetricsLevel::Extensive } else { MetricsLevel::Basic };
+    options.tracers.clone_from(&diagnostics.tracers);
+    options.hooks = api.hooks();
+    let http = &config.http;
+    let access = Access::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
+    let (has_gateway, has_v2) = (http.enable_grpc_gateway, config.cluster.enable_v2);
+    let console = config.cluster.enable_console.then(|| ConsoleSettings {
+        name: config.name.clone(),
+        asks_for_certificates: config.client_tls.asks_clients
+            || config.client_tls.trusted.is_some(),
+        client_urls: config.advertise_client_urls.to_strings(),
+        host_whitelist: http.host_whitelist.iter().cloned().collect(),
+    });
+    let front_ends = FrontEnds { access, options, has_gateway, has_v2, console };
+    let (api, port) = front_ends.serve(api);
+    (api, port.with_router(diagnostics.pages.clone()))
+}
+
+fn api_options(Plan { config, chosen, .. }: &Plan) -> api::Options {
+    api::Options {
+        txn_ops_max: config.txn_ops_max,
+        request_bytes_max: config.request_bytes_max,
+        quota: state::Quota { bytes_max: config.quota_bytes },
+        election_timeout: config.election_timeout,
+        slow_read: config.warning_apply_duration,
+        peer_schemes: chosen.transport.schemes(),
+    }
+}

@@ -1,0 +1,210 @@
+//! Compares the flags of a member without a log with each other, and with its cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::ids;
+use config::{ClusterState, Config, Error, listing};
+use lifecycle::{Event, Membership, Origin};
+use raftlog::Identity;
+use state::Member;
+use tokio::time;
+use units::NodeId;
+use urls::{Url, Urls};
+
+/// How long to retry the lookup of host names, as in etcd.
+const RESOLVE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The pause between two lookups.
+const RESOLVE_AGAIN: Duration = Duration::from_millis(500);
+
+/// Checks the flags. Returns the cluster that they would found, which is the same on every member
+/// with the same flags. The errors have etcd's texts.
+pub(super) async fn origin(config: &Config) -> Result<Origin, Error> {
+    let (cluster, name) = (&config.initial_cluster, &config.name);
+    let unknown =
+        || format!("couldn't find local name {name:?} in the initial cluster configuration");
+    let own = cluster.get(name).ok_or_else(|| Error::Bootstrap(unknown()))?;
+    // As in etcd, only founders are checked. If a member joins, its cluster knows its peer URLs.
+    if config.initial_cluster_state == ClusterState::New {
+        check_advertised(config, own).await.map_err(Error::Bootstrap)?;
+    }
+    check_duplicates(cluster).map_err(Error::Bootstrap)?;
+    let members = datadir::etcd::founders(cluster, &config.initial_cluster_token);
+    let own = members.iter().find(|member| member.name == *name).expect("the name is listed");
+    let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));
+    Ok(Origin { identity: Identity { node: NodeId(own.id), cluster }, members })
+}
+
+/// The peer URLs of the other members in the flags.
+pub(super) fn other_urls(config: &Config) -> Vec<Url> {
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    others.flat_map(|(_, urls)| urls.iter().cloned()).collect()
+}
+
+/// Matches the members of the running cluster with those that the flags list, by their peer URLs.
+pub(super) async fn compare(config: &Config, known: Membership) -> Event {
+    match match_all(config, &known).await {
+        Ok(own) => Event::Matched { known, own: Some(own), mismatch: None },
+        Err(why) => {
+            let mismatch = Some(format!("error validating peerURLs {}: {why}", in_words(&known)));
+            // Names are not resolved, because that can wait long for a member that is gone.
+            let urls = config.initial_cluster[&config.name].to_strings();
+            let own = known.members.iter().find(|member| member.peer_urls == urls);
+            Event::Matched { own: own.map(|member| NodeId(member.id)), known, mismatch }
+        }
+    }
+}
+
+/// This member's ID, if each member of the cluster matches one in the flags.
+async fn match_all(config: &Config, known: &Membership) -> Result<NodeId, String> {
+    let mut members: Vec<&Member> = known.members.iter().collect();
+    members.sort_by_key(|member| member.id);
+    if members.len() != config.initial_cluster.len() {
+        return Err("member count is unequal".to_owned());
+    }
+    let token = &config.initial_cluster_token;
+    let mut listed: Vec<(&String, &Urls)> = config.initial_cluster.iter().collect();
+    // In etcd's order, because the error names the last mismatch.
+    listed.sort_by_key(|(_, urls)| ids::founding_member(urls, token));
+    let mut own = None;
+    for member in members {
+        let mut last_mismatch = String::new();
+        let mut matching = None;
+        for (at, (_, urls)) in listed.iter().enumerate() {
+            match same_places(&member.peer_urls, &urls.to_strings()).await {
+                Ok(()) => {
+                    matching = Some(at);
+                    break;
+                }
+                Err(mismatch) => last_mismatch = mismatch,
+            }
+        }
+        let Some(at) = matching else {
+            return Err(format!(
+                "PeerURLs: no match found for existing member ({}, [{}]), last resolver error \
+                 ({last_mismatch})",
+                NodeId(member.id),
+                member.peer_urls.join(" ")
+            ));
+        };
+        if *listed.remove(at).0 == config.name {
+            own = Some(NodeId(member.id));
+        }
+    }
+    Ok(own.expect("each listed member matches one of the cluster, and this one is listed"))
+}
+
+/// The members of a cluster as etcd's errors show them.
+fn in_words(known: &Membership) -> String {
+    let member = |member: &Member| {
+        let Member { id, peer_urls, is_learner, name, client_urls } = member;
+        format!(
+            "&{{ID:{} RaftAttributes:{{PeerURLs:[{}] IsLearner:{is_learner}}} \
+             Attributes:{{Name:{name} ClientURLs:[{}]}}}}",
+            NodeId(*id),
+            peer_urls.join(" "),
+            client_urls.join(" ")
+        )
+    };
+    let members: Vec<String> = known.members.iter().map(member).collect();
+    // The answer of another member does not contain the removed members.
+    let (cluster, members) = (known.cluster, members.join(" "));
+    format!("{{ClusterID:{cluster} Members:[{members}] RemovedMemberIDs:[]}}")
+}
+
+fn check_duplicates(cluster: &BTreeMap<String, Urls>) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    let mut urls = cluster.values().flat_map(Urls::iter);
+    if urls.all(|url| seen.insert(url.as_str())) {
+        return Ok(());
+    }
+    Err(format!("initial cluster {} has duplicate url", listing(cluster.iter())))
+}
+
+/// Checks that `--initial-cluster` and `--initial-advertise-peer-urls` have the same URLs for this
+/// member.
+async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), String> {
+    let (advertised, own) = (config.advertise_peer_urls.to_strings(), listed.to_strings());
+    let Err(why) = same_places(&advertised, &own).await else { return Ok(()) };
+    let missing = |from: &[String], all: &[String]| {
+        all.iter().filter(|url| !from.contains(url)).cloned().collect::<Vec<_>>()
+    };
+    // Here, too, etcd shows the advertised URLs.
+    let cluster = listing([(&config.name, &config.advertise_peer_urls)]);
+    let unadvertised = missing(&advertised, &own);
+    if !unadvertised.is_empty() {
+        let listed: Vec<_> =
+            unadvertised.iter().map(|url| format!("{}={url}", config.name)).collect();
+        return Err(format!(
+            "--initial-cluster has {} but missing from --initial-advertise-peer-urls={} ({why})",
+            listed.join(","),
+            advertised.join(",")
+        ));
+    }
+    let unlisted = missing(&own, &advertised);
+    if !unlisted.is_empty() {
+        return Err(format!(
+            "--initial-advertise-peer-urls has {} but missing from --initial-cluster={cluster}",
+            unlisted.join(",")
+        ));
+    }
+    Err(format!(
+        "failed to resolve {} to match --initial-cluster={cluster} ({why})",
+        advertised.join(",")
+    ))
+}
+
+/// Checks whether two lists of URLs are equal, either literally or after their host names are
+/// resolved. The error describes the difference in etcd's words.
+async fn same_places(one: &[String], other: &[String]) -> Result<(), String> {
+    if one.len() != other.len() {
+        return Err(format!("len({}) != len({})", go::quote_each(one), go::quote_each(other)));
+    }
+    if one == other {
+        return Ok(());
+    }
+    let parsed = |urls| Urls::parse(urls).map_err(|error| error.to_string());
+    let (one, other) = (parsed(one)?, parsed(other)?);
+    let both = async { (places(&one).await, places(&other).await) };
+    let (one, other) = time::timeout(RESOLVE_PATIENCE, both)
+        .await
+        .map_err(|_| "context deadline exceeded".to_owned())?;
+    match one.iter().zip(&other).find(|(one, other)| one != other) {
+        Some((one, other)) => Err(format!("resolved urls: {one:?} != {other:?}")),
+        None => Ok(()),
+    }
+}
+
+/// The URLs with addresses instead of host names, sorted. Retries until every name is resolved.
+async fn places(urls: &Urls) -> Vec<String> {
+    let mut places = Vec::new();
+    for url in urls.iter() {
+        loop {
+            match resolve(url).await {
+                Ok(place) => {
+                    places.push(format!("{}://{place}", url.scheme()));
+                    break;
+                }
+                Err(error) => {
+                    tracing::warn!("url" = %url, "error" = %error, "failed to resolve URL Host");
+                    time::sleep(RESOLVE_AGAIN).await;
+                }
+            }
+        }
+    }
+    places.sort();
+    places
+}
+
+async fn resolve(url: &Url) -> std::io::Result<String> {
+    if url.is_unix() {
+        return Ok(url.address());
+    }
+    let mut found = tokio::net::lookup_host((url.host(), url.port())).await?;
+    let found = found.next().ok_or_else(|| std::io::Error::other("the host has no address"))?;
+    Ok(found.to_string())
+}
+
+#[cfg(test)]
+mod tests;

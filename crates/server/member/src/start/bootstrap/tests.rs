@@ -1,0 +1,103 @@
+use lifecycle::{Event, Membership};
+use state::Member;
+use units::{ClusterId, NodeId};
+
+use super::{compare, origin};
+use crate::Config;
+
+/// The configuration of a member that advertises [`OWN`], unless `more` names other URLs.
+fn config(name: &str, cluster: &str, more: &[&str]) -> Config {
+    let flags =
+        ["--name", name, "--initial-cluster", cluster, "--initial-advertise-peer-urls", OWN];
+    Config::from_flags(flags.iter().chain(more).copied()).expect("the flags are valid")
+}
+
+fn member(id: u64, url: &str, client_urls: &[&str]) -> Member {
+    let client_urls = client_urls.iter().map(|url| (*url).to_owned()).collect();
+    let peer_urls = vec![url.to_owned()];
+    Member { id, peer_urls, is_learner: false, name: String::new(), client_urls }
+}
+
+const OWN: &str = "http://127.0.0.1:1";
+
+#[tokio::test]
+async fn founders_agree_on_who_they_are() {
+    let cluster = format!("b=http://127.0.0.1:2,a={OWN}");
+    // Schemes are equal in upper and lower case.
+    let shouted = cluster.replace("http", "HTTP");
+    let one = origin(&config("a", &shouted, &[])).await;
+    let advertised = ["--initial-advertise-peer-urls=http://127.0.0.1:2"];
+    let two = origin(&config("b", &cluster, &advertised)).await;
+    let (Ok(one), Ok(two)) = (one, two) else { panic!("both found the cluster") };
+    assert_eq!((one.identity.cluster, &one.members), (two.identity.cluster, &two.members));
+    assert_ne!(one.identity.node, two.identity.node);
+    assert!(one.members.is_sorted_by_key(|member| member.id));
+}
+
+#[tokio::test]
+async fn flags_that_do_not_fit_are_refused() {
+    let refused = async |name, cluster: &str, advertised: &str| {
+        let config = config(name, cluster, &["--initial-advertise-peer-urls", advertised]);
+        origin(&config).await.expect_err("they do not fit").to_string()
+    };
+    assert_eq!(
+        refused("x", "a=http://127.0.0.1:1", OWN).await,
+        "couldn't find local name \"x\" in the initial cluster configuration"
+    );
+    assert_eq!(
+        refused("a", "a=http://127.0.0.1:2", OWN).await,
+        "--initial-cluster has a=http://127.0.0.1:2 but missing from \
+         --initial-advertise-peer-urls=http://127.0.0.1:1 \
+         (resolved urls: \"http://127.0.0.1:1\" != \"http://127.0.0.1:2\")"
+    );
+    assert_eq!(
+        refused("a", &format!("a={OWN},a={OWN}"), OWN).await,
+        "failed to resolve http://127.0.0.1:1 to match \
+         --initial-cluster=a=http://127.0.0.1:1 \
+         (len([\"http://127.0.0.1:1\"]) != len([\"http://127.0.0.1:1\" \"http://127.0.0.1:1\"]))"
+    );
+    assert_eq!(
+        refused("a", &format!("a={OWN}"), &format!("{OWN},http://127.0.0.1:2")).await,
+        "--initial-advertise-peer-urls has http://127.0.0.1:2 but missing from \
+         --initial-cluster=a=http://127.0.0.1:1,a=http://127.0.0.1:2"
+    );
+    assert_eq!(
+        refused("a", &format!("a={OWN},b={OWN}"), OWN).await,
+        "initial cluster a=http://127.0.0.1:1,b=http://127.0.0.1:1 has duplicate url"
+    );
+}
+
+#[tokio::test]
+async fn names_are_looked_up() {
+    let arguments = ["--initial-advertise-peer-urls", "http://localhost:1"];
+    origin(&config("a", &format!("a={OWN}"), &arguments)).await.expect("it is the same address");
+}
+
+#[tokio::test]
+async fn a_member_finds_itself_in_an_existing_cluster() {
+    let url = "http://127.0.0.1:2";
+    let members = vec![member(9, url, &["http://127.0.0.1:3"]), member(7, OWN, &[])];
+    let compared = async |cluster: String| {
+        let known = Membership { cluster: ClusterId(0xc1), members: members.clone() };
+        let config = config("a", &cluster, &["--initial-cluster-state=existing"]);
+        let Event::Matched { own, mismatch, .. } = compare(&config, known).await else {
+            panic!("the comparison has another result")
+        };
+        (own, mismatch.unwrap_or_default())
+    };
+    assert_eq!(compared(format!("a={OWN},b={url}")).await, (Some(NodeId(7)), String::new()));
+
+    let (own, error) = compared(format!("a={OWN},b={url},c=http://127.0.0.1:9")).await;
+    assert!(own == Some(NodeId(7)) && error.ends_with("member count is unequal"), "{error}");
+    let (own, error) = compared(format!("a=http://127.0.0.1:9,b={url}")).await;
+    // The message of etcd 3.7.
+    let words = format!(
+        "error validating peerURLs {{ClusterID:c1 Members:[&{{ID:9 \
+         RaftAttributes:{{PeerURLs:[{url}] IsLearner:false}} \
+         Attributes:{{Name: ClientURLs:[http://127.0.0.1:3]}}}} &{{ID:7 \
+         RaftAttributes:{{PeerURLs:[{OWN}] IsLearner:false}} \
+         Attributes:{{Name: ClientURLs:[]}}}}] RemovedMemberIDs:[]}}: PeerURLs: no match found for \
+         existing member (7, [{OWN}]), last resolver error (resolved urls: \"{OWN}\" != "
+    );
+    assert!(own.is_none() && error.starts_with(&words), "{error}\n{words}");
+}

@@ -1,0 +1,89 @@
+//! Compares the data of a member with that of the other members before it serves them. etcd's
+//! feature gate `InitialCorruptCheck` enables this.
+//!
+//! A member answers its peers only after this check, except over QUIC: that transport answers as
+//! soon as it starts.
+//!
+//! A member of an open cluster does not use this check: see `Handle::compare_beside_etcd`.
+
+use std::sync::Arc;
+
+use host::{Error as HostError, Handle, KeyspaceHash};
+use proto::etcdserverpb::RangeRequest;
+use state::read;
+use tracing::{info, warn};
+use units::{NodeId, Revision};
+
+use crate::Error;
+
+/// Compares this member's keyspace with that of every other member, at this member's newest
+/// revision. A member that does not answer, or has compacted this revision, is skipped with a
+/// warning.
+///
+/// # Errors
+///
+/// When the data of another member differs, unless a majority of the voters has this member's hash.
+pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
+    let own = handle.identity().node;
+    info!("local-member-id" = %own, "starting initial corruption check");
+    let fetch =
+        |error: HostError| Error::Inconsistent(format!("{own} failed to fetch hash ({error})"));
+    let here = handle.hash(own, Revision(0)).await.map_err(fetch)?;
+    let members = Arc::clone(&handle.published().members);
+    let (mut differ, mut agreeing) = (false, vec![own]);
+    for id in members.current.keys().copied().filter(|id| *id != own) {
+        match handle.hash(id, here.revision).await {
+            Ok(there) if there.hash == here.hash => agreeing.push(id),
+            Ok(_) if has_other_rules(handle, &here, id).await => {
+                warn!("remote-peer-id" = %id, "cannot compare hashes: remote peer has compacted");
+            }
+            Ok(there) => differ |= proves_difference(&here, &there, id),
+            Err(error) => warn!(
+                "remote-peer-id" = %id,
+                "error" = %error,
+                "failed to get hash from remote peer"
+            ),
+        }
+    }
+    if differ {
+        // The member that differs may need this one for its repair.
+        if members.is_majority(|id| agreeing.contains(&id)) {
+            warn!("local-member-id" = %own, "a peer differs; the majority has this member's hash");
+            return Ok(());
+        }
+        return Err(Error::Inconsistent(format!("{own} found data inconsistency with peers")));
+    }
+    info!("local-member-id" = %own, "initial corruption checking passed; no corruption");
+    Ok(())
+}
+
+/// Whether a peer has answered with the hash of a compaction to a revision without keys. By etcd's
+/// rules, that hash covers other versions than the one of a member that has not compacted yet.
+async fn has_other_rules(handle: &Handle, here: &KeyspaceHash, id: NodeId) -> bool {
+    let (key, range_end, revision) = ("\0".into(), "\0".into(), here.revision.0);
+    let all = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
+    let counted = handle.read(move |state| read::range(state, &all)).await;
+    if !matches!(counted, Ok(Ok(found)) if found.count == 0) {
+        return false;
+    }
+    // The hash of a negative revision reads nothing, and has the current compacted revision.
+    let now = handle.hash(id, Revision(-1)).await;
+    now.is_ok_and(|now| now.compacted >= here.revision && now.compacted > here.compacted)
+}
+
+/// Logs two different hashes, and returns whether they can be compared.
+fn proves_difference(here: &KeyspaceHash, there: &KeyspaceHash, id: NodeId) -> bool {
+    let what = if here.compacted == there.compacted { "hash" } else { "compact revision" };
+    warn!(
+        "local-member-revision" = here.revision.0,
+        "local-member-compact-revision" = here.compacted.0,
+        "local-member-hash" = here.hash,
+        "remote-peer-id" = %id,
+        "remote-peer-revision" = there.revision.0,
+        "remote-peer-compact-revision" = there.compacted.0,
+        "remote-peer-hash" = there.hash,
+        "found different {what} values from remote peer"
+    );
+    // If only one of the members has compacted, different hashes prove nothing.
+    here.compacted == there.compacted
+}

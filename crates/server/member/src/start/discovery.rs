@@ -1,0 +1,40 @@
+//! Finds the members of the cluster, for a new member whose flags do not list them.
+
+mod dns;
+mod service;
+
+use crate::plan::Plan;
+use crate::{ClusterState, Config, Error};
+
+/// The configuration that lists the discovered members, as `--initial-cluster` would.
+pub(crate) async fn discover(plan: &Plan) -> Result<Config, Error> {
+    let mut config = plan.config.clone();
+    let token = &plan.config.cluster.discovery_token;
+    let found = if let Some(domain) = &config.cluster.discovery_srv {
+        let found = dns::members(&config, domain).await;
+        found.map_err(|why| format!("error setting up initial cluster: {why}"))
+    } else if token.is_empty() {
+        return Ok(config);
+    } else if config.initial_cluster_state == ClusterState::Existing {
+        Err("discovery URL should not be set when joining existing initial cluster".to_owned())
+    } else {
+        config.initial_cluster_token.clone_from(token);
+        let found = service::members(&config).await;
+        found.map_err(|why| format!("failed to join discovery cluster ({why})"))
+    };
+    config.initial_cluster = found.map_err(Error::Bootstrap)?;
+    // The parts were chosen before the members were known.
+    let members = config.initial_cluster.len();
+    if let Some(max) = plan.chosen.consensus.members_max().filter(|max| members > *max) {
+        return Err(Error::Bootstrap(format!(
+            "discovery has found {members} members, but --consensus supports at most {max}"
+        )));
+    }
+    let schemes = plan.chosen.transport.schemes();
+    if let Some(url) = config.peer_urls().find(|url| !schemes.contains(&url.scheme())) {
+        return Err(Error::Bootstrap(format!(
+            "discovery has found the peer URL {url}, but --peer-transport cannot connect to it"
+        )));
+    }
+    Ok(config)
+}

@@ -1,0 +1,154 @@
+//! etcd's v3 discovery: the founders of a cluster register in the keyspace of another cluster.
+//!
+//! ```text
+//!   /_etcd/registry/TOKEN/_config/size   the number of founders, written by an operator
+//!   /_etcd/registry/TOKEN/members/ID     name=url,name=url
+//! ```
+//!
+//! The founders are the members whose keys were created first, so all of them find the same list.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use api::ids;
+use client::{Client, Code, Get, Keys, Order, Put, SortBy, Watch};
+use config::listing;
+use tokio::time::sleep;
+use tracing::{info, warn};
+use urls::Urls;
+
+use crate::Config;
+
+/// The first pause after a failed request. Each further one is twice as long, as in etcd.
+const BACKOFF_MIN: Duration = Duration::from_secs(2);
+
+/// The longest pause, as in etcd.
+const BACKOFF_MAX: Duration = Duration::from_secs(256);
+
+/// Registers this member, and waits until all founders have registered.
+pub(super) async fn members(config: &Config) -> Result<BTreeMap<String, Urls>, String> {
+    info!("Bootstrapping cluster using v3 discovery.");
+    let (token, urls) = (&config.cluster.discovery_token, &config.advertise_peer_urls);
+    let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
+    let client = Client::new(config.cluster.discovery_client.clone());
+    let registry = Registry {
+        // A member of the service that has lost its leader would never report new founders.
+        client: client.map_err(|error| error.to_string())?.requiring_leader(),
+        key: format!("{root}/members/{}", ids::founding_member(urls, token)),
+        value: listing([(&config.name, urls)]),
+        root,
+    };
+    let mut backoff = BACKOFF_MIN;
+    loop {
+        match registry.step().await {
+            Ok(Some(cluster)) => {
+                let members =
+                    urls::parse_cluster(&cluster).map_err(|_| "discovery: invalid peer URL")?;
+                info!("cluster" = cluster, "discovery joined cluster successfully");
+                return Ok(members);
+            }
+            Ok(None) => backoff = BACKOFF_MIN,
+            Err(Failure::Final(why)) => return Err(why),
+            Err(Failure::Temporary(error)) => {
+                warn!(
+                    "error" = %error,
+                    "backoff" = go::format_duration(backoff),
+                    "retry connecting to discovery service"
+                );
+                sleep(backoff).await;
+                backoff = BACKOFF_MAX.min(backoff * 2);
+            }
+        }
+    }
+}
+
+/// The keys of one token, and this member's record in them.
+struct Registry {
+    client: Client,
+    root: String,
+    key: String,
+    value: String,
+}
+
+/// Why a step has failed.
+enum Failure {
+    /// An operator must act.
+    Final(String),
+    /// The step is retried.
+    Temporary(String),
+}
+
+impl From<&str> for Failure {
+    fn from(why: &str) -> Self {
+        Self::Final(why.to_owned())
+    }
+}
+
+impl From<client::Error> for Failure {
+    fn from(error: client::Error) -> Self {
+        match error {
+            client::Error::Refused {
+                code: Code::InvalidArgument | Code::PermissionDenied, ..
+            } => Self::Final(error.to_string()),
+            // The message of a timeout would hide causes such as a rejected certificate.
+            client::Error::Deadline { last: Some(last) } => Self::Temporary(last.to_string()),
+            _ => Self::Temporary(error.to_string()),
+        }
+    }
+}
+
+impl Registry {
+    /// Returns the founders if they are complete. Otherwise registers this member, or waits for a
+    /// change.
+    async fn step(&self) -> Result<Option<String>, Failure> {
+        let size = self.size().await?;
+        let keys = || Keys::prefix(format!("{}/members/", self.root));
+        let found =
+            self.client.get(Get::new(keys()).sorted(SortBy::Create, Order::Ascending)).await?;
+        let (mut founders, mut own) = (Vec::new(), None);
+        for record in &found.kvs {
+            let value = String::from_utf8_lossy(&record.value).trim().to_owned();
+            if !value.contains('=') {
+                warn!("memberInfo" = value, "invalid peer info returned from discovery service");
+            } else if founders.len() < size {
+                if record.key == self.key {
+                    own = Some(value.clone());
+                }
+                founders.push(value);
+            }
+        }
+        if own.is_none() && founders.len() == size {
+            warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
+            return Err("discovery: cluster is full".into());
+        }
+        if own.as_deref() != Some(self.value.trim()) {
+            self.client.put(Put::new(self.key.clone(), self.value.clone())).await?;
+            info!(
+                "memberKey" = self.key,
+                "memberInfo" = self.value,
+                "register member itself successfully"
+            );
+            return Ok(None);
+        }
+        if founders.len() == size {
+            return Ok(Some(founders.join(",")));
+        }
+        info!(
+            "clusterSize" = size,
+            "found-peers" = founders.len(),
+            "waiting for peers from discovery service"
+        );
+        let next = found.header.map_or(0, |header| header.revision).saturating_add(1);
+        let mut watcher = self.client.watch(Watch::new(keys()).start_revision(next)).await?;
+        watcher.next().await.transpose()?;
+        Ok(None)
+    }
+
+    async fn size(&self) -> Result<usize, Failure> {
+        let found = self.client.get(Get::new(format!("{}/_config/size", self.root))).await?;
+        let record = found.kvs.first().ok_or("discovery: size key not found")?;
+        let size = String::from_utf8_lossy(&record.value).parse::<NonZeroUsize>();
+        Ok(size.map_err(|_| "discovery: size key is bad")?.get())
+    }
+}

@@ -1,0 +1,134 @@
+//! The effects of a start that use the data directory. They block on the disk.
+
+use std::sync::Arc;
+
+use config::Error;
+use datadir::etcd::former_files;
+use datadir::{LocalCopy, shell_word};
+use host::Space;
+use lifecycle::{Directory, Effect, Event, LogSummary, RepairNote};
+use raftlog::Opened;
+use state::{Machine, Member};
+use tracing::{info, warn};
+use transport::Peer;
+use units::NodeId;
+
+use super::refusals;
+use crate::plan::{Begun, Engine, Plan};
+use crate::serving::log_lines;
+
+/// The engine and the log, once they are open.
+#[derive(Default)]
+pub(super) struct Files {
+    engine: Option<Engine>,
+    log: Option<Opened>,
+    copy: Option<(LocalCopy, Space)>,
+}
+
+impl Files {
+    pub(super) fn carry_out(&mut self, plan: &Plan, effect: Effect) -> Result<Event, Error> {
+        match effect {
+            Effect::Inspect => return inspect(plan).map(Event::Inspected),
+            Effect::Open => {
+                // The engine comes first, because `Plan::engine` frees the reserve of a full disk.
+                self.engine(plan)?;
+                return Ok(Event::Opened(LogSummary::of(self.log.insert(plan.open_log()?))));
+            }
+            Effect::OpenEngine => {
+                let state =
+                    Machine::open(Arc::clone(&self.engine(plan)?.0), plan.host_config().state);
+                return Ok(Event::EngineOpened(state?.published().applied.index));
+            }
+            Effect::MakeDirectory => plan.data.make(&plan.chosen.stores)?,
+            Effect::CreateEngine => drop(self.engine(plan)?),
+            Effect::OpenForEtcd(version) => {
+                state::open::seed(&*self.engine(plan)?.0, version).map_err(Error::Engine)?;
+            }
+            Effect::CreateLog(identity) => {
+                let created = plan.chosen.stores.log.create(&plan.data.log_site(), identity);
+                self.log = Some(created.map_err(Error::Raftlog)?);
+            }
+            Effect::Found(members) => {
+                let log = self.log.as_mut().expect("the log is open");
+                host::bootstrap(log, &members).map_err(Error::Raftlog)?;
+            }
+            Effect::NoteEmptied(id) => {
+                plan.data.leave_note(RepairNote::Outdated, &refusals::emptied(id, plan))?;
+            }
+            Effect::OpenCopy => return self.open_copy(plan),
+            Effect::BeginCopy(cluster) => {
+                let (copy, space) = self.copy.take().expect("the copy is open");
+                let (backend, log) = copy.begin(cluster)?;
+                (self.engine, self.log) = (Some((backend, space)), Some(log));
+            }
+            effect => unreachable!("{effect:?} uses no file"),
+        }
+        Ok(Event::Done)
+    }
+
+    /// Hands the engine and the log over to a member that is about to run.
+    pub(super) fn begin(
+        &mut self,
+        plan: &Plan,
+        peers: &[Member],
+        is_restarted: bool,
+    ) -> Result<Begun, Error> {
+        let (engine, log) = self.engine.take().zip(self.log.take()).expect("both are open");
+        // An interrupted repair leaves its copy behind.
+        plan.data.end_repair()?;
+        if let Some(repaired) = &log.repaired {
+            warn!("what" = repaired, "repaired WAL");
+        }
+        if is_restarted && !plan.config.cluster.discovery_token.is_empty() {
+            warn!(
+                "wal-dir" = %plan.data.log.display(),
+                "discovery token is ignored since cluster already initialized; valid logs are found"
+            );
+        }
+        info!(
+            "cluster-id" = %log.identity.cluster,
+            "local-member-id" = %log.identity.node,
+            "commit-index" = is_restarted.then_some(log.hard_state.commit.0),
+            "{} local member",
+            if is_restarted { "restarting" } else { "starting" }
+        );
+        let peer = |member: &Member| Peer { id: NodeId(member.id), urls: member.peer_urls.clone() };
+        Ok(Begun { engine, log, peers: peers.iter().map(peer).collect(), is_restarted })
+    }
+
+    /// The engine, which is opened or created at the first call.
+    fn engine(&mut self, plan: &Plan) -> Result<&Engine, Error> {
+        let engine = self.engine.take().map_or_else(|| plan.engine(), Ok)?;
+        Ok(self.engine.insert(engine))
+    }
+
+    fn open_copy(&mut self, plan: &Plan) -> Result<Event, Error> {
+        if !plan.data.inspect(&plan.chosen.stores)?.has_log {
+            plan.data.make(&plan.chosen.stores)?;
+        }
+        let space = plan.space();
+        let (copy, _) =
+            self.copy.insert((LocalCopy::open(&plan.data, || plan.open_engine())?, space));
+        let (cluster, has_state) = (copy.cluster(), copy.has_state());
+        Ok(Event::CopyOpened { cluster, has_state, is_replaced: copy.is_replaced() })
+    }
+}
+
+fn inspect(plan: &Plan) -> Result<Directory, Error> {
+    let data_dir = &plan.config.data_dir;
+    if let Some(adoption) = plan.adoption() {
+        if adoption.is_needed()? {
+            return Ok(Directory::OfEtcd);
+        }
+        for folder in former_files(data_dir)? {
+            info!(
+                "path" = %folder.display(),
+                "remove-with" = format!("etcdutl cleanup --data-dir {}", shell_word(data_dir)),
+                "etcd's files from before the conversion are kept; they lack all later writes"
+            );
+        }
+    }
+    let contents = plan.data.inspect(&plan.chosen.stores)?;
+    log_lines::starting(plan, &contents);
+    Ok(Directory::Own(contents))
+}

@@ -1,0 +1,80 @@
+//! The peer port of a member that has not converted etcd's directory yet.
+//!
+//! If all members have stopped, none of them can tell this from a failure of the network. So each
+//! one announces that it has left etcd, and the conversion begins when a majority has done so.
+//! A member that converts announces for which kind of cluster, so that the others choose the same.
+
+use std::future::ready;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::StatusCode;
+use config::Config;
+use lifecycle::Notice;
+use listen::{BindError, Bound, Options, Ports, Workers, for_all_clients};
+use tls::Acceptor;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use urls::Urls;
+
+use crate::ask::text_of;
+use crate::serving::ports;
+
+/// Keeps the peer URLs until the member runs. After an announcement, it answers all requests with
+/// the status 503 and the notice. etcd and etcdd retry such requests. Dropping it ends the server.
+pub(super) struct PeerPort {
+    urls: Urls,
+    ports: Ports,
+    /// The addresses, while they are not served.
+    bound: Option<Bound>,
+    notice: watch::Sender<Notice>,
+    stop: watch::Sender<bool>,
+    serving: JoinSet<()>,
+}
+
+impl PeerPort {
+    pub(super) fn new(bound: Bound, config: &Config) -> Self {
+        let (urls, ports) = (config.listen_peer_urls.clone(), ports(config));
+        let (notice, stop) = (watch::Sender::new(Notice::Starting), watch::Sender::new(false));
+        Self { urls, ports, bound: Some(bound), notice, stop, serving: JoinSet::new() }
+    }
+
+    /// Serves this notice. Connections use TLS if there is an acceptor.
+    pub(super) fn announce(
+        &mut self,
+        notice: Notice,
+        acceptor: Option<&Acceptor>,
+    ) -> Result<(), BindError> {
+        self.notice.send_replace(notice);
+        // A refused connection says the same as that notice.
+        let Some(mut bound) = self.bound.take_if(|_| notice != Notice::Starting) else {
+            return Ok(());
+        };
+        // Only a transport can serve these.
+        drop(bound.take_udp());
+        let current = self.notice.subscribe();
+        let pages: Router = Router::new()
+            .fallback(move || ready((StatusCode::SERVICE_UNAVAILABLE, text_of(*current.borrow()))));
+        let options = Options::peers(acceptor.cloned());
+        let (workers, stop) = (Workers::threads(), self.stop.subscribe());
+        let serving =
+            bound.listen()?.serve(for_all_clients(pages), workers, options, stop, Duration::ZERO);
+        self.serving.spawn(serving);
+        Ok(())
+    }
+
+    /// Ends the server, and returns the addresses. A former result must have been dropped.
+    pub(super) async fn take(&mut self) -> Result<Bound, BindError> {
+        self.close().await;
+        match self.bound.take() {
+            Some(bound) => Ok(bound),
+            None => Bound::bind(&self.urls, self.ports).await,
+        }
+    }
+
+    /// Ends the server.
+    pub(super) async fn close(&mut self) {
+        self.stop.send_replace(true);
+        while self.serving.join_next().await.is_some() {}
+    }
+}

@@ -1,0 +1,56 @@
+//! Carries out the effects of [`lifecycle::oversight`].
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use host::Handle;
+use lifecycle::MemberView;
+use lifecycle::oversight::{Effect, Event, Oversight};
+use proto::ApplyRule;
+use tokio::time::sleep;
+use units::NodeId;
+
+use crate::ask::{self, Expected};
+use crate::plan::Plan;
+
+/// Runs until it has stopped the member, or is dropped.
+pub(super) async fn run(mut machine: Oversight, plan: Arc<Plan>, handle: Handle) {
+    let mut event = Event::Done;
+    loop {
+        let effect = machine.next(std::mem::replace(&mut event, Event::Done));
+        match effect {
+            Effect::Observe => event = Event::Observed(view(&handle)),
+            Effect::Pause(span) => sleep(span).await,
+            Effect::AwaitLeaderLoss => {
+                let mut leading = handle.watch_leading();
+                let lost = leading.wait_for(|seen| seen.leadership.leader.is_none()).await;
+                drop(lost.expect("the handle keeps the sender"));
+            }
+            Effect::AskMembers(members) => {
+                let reach = plan.reach();
+                let lists = join_all(members.iter().map(|member| ask::list_of(member, &reach)));
+                let lists = members.iter().zip(lists.await);
+                let lists = lists.filter_map(|(member, list)| Some((NodeId(member.id), list?)));
+                event = Event::Listed(lists.collect(), view(&handle));
+            }
+            Effect::Trust(peer) => handle.trust(peer),
+            Effect::Probe(members) => {
+                let expected = Expected::Id(handle.identity().cluster);
+                event = Event::Probed(ask::programs(members, &expected, &plan.reach()).await);
+            }
+            Effect::OpenForEtcd(version) => handle.open_for_founder(version),
+            Effect::Stop(reason) => return handle.abort(reason),
+        }
+    }
+}
+
+/// What the member knows, except whether it has joined.
+pub(super) fn view(handle: &Handle) -> Box<MemberView> {
+    let mut view = handle.peek(|state| MemberView::of(handle.identity(), state));
+    view.has_leader = handle.leading().leadership.leader.is_some();
+    let members = view.members.current.keys().copied();
+    view.unconnected = members.filter(|id| handle.connected(*id).is_none()).collect();
+    view.outdated_etcd = handle.etcd_without(ApplyRule::PermissionsInTransactions);
+    view.journal_fault = handle.journal_fault().map(|fault| fault.kind);
+    Box::new(view)
+}

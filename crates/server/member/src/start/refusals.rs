@@ -1,0 +1,59 @@
+//! The errors of a member that does not start. Their texts are etcd's, where etcd has one.
+
+use config::{BadConfig, Error, LOSS_REMEDY, OUTDATED_REMEDY};
+use lifecycle::StartRefusal;
+use units::NodeId;
+
+use crate::plan::Plan;
+
+pub(super) fn error(refusal: StartRefusal, plan: &Plan) -> Error {
+    let (log, engine) = (plan.data.log.display(), plan.data.engine.display());
+    match refusal {
+        StartRefusal::Outdated(why) => Error::DataDir(format!("{why}; {OUTDATED_REMEDY}")),
+        StartRefusal::Emptied(id) => {
+            Error::DataDir(format!("{}; {OUTDATED_REMEDY}", emptied(id, plan)))
+        }
+        StartRefusal::EngineMissing => {
+            Error::DataDir(format!("database file ({engine}) of the backend is missing"))
+        }
+        StartRefusal::LogMissing(applied) => Error::DataDir(format!(
+            "the raft log in {log} is missing, while {engine} holds data up to index {applied}: \
+             restore it, or set --wal-dir to its directory; if it is lost, remove this member from \
+             the cluster and add it again with an empty data directory"
+        )),
+        StartRefusal::OtherIdentity => Error::DataDir(format!(
+            "the raft log in {log} belongs to another member or cluster: start this member with \
+             the flags of its first start"
+        )),
+        StartRefusal::AlreadyBootstrapped(id) => {
+            Error::Bootstrap(format!("member {id} has already been bootstrapped"))
+        }
+        StartRefusal::ClusterUnknown => Error::Bootstrap(
+            "cannot fetch cluster info from peer urls: could not retrieve cluster information from \
+             the given URLs"
+                .to_owned(),
+        ),
+        StartRefusal::OtherMembers(why) | StartRefusal::Programs(why) => Error::Bootstrap(why),
+        StartRefusal::TooManyLearners => Error::Bootstrap(BadConfig::TooManyLearners.to_string()),
+        StartRefusal::Journal(fault) => Error::Bootstrap(fault.to_string()),
+        StartRefusal::NotInJournal { known } => {
+            let missing = format!("the journal {} has no cluster with this name", plan.journal());
+            Error::Bootstrap(match known {
+                Some(known) => format!(
+                    "{missing}, but {} has data of cluster {known}: check --journal and \
+                     --journal-cluster; if both are right, the journal has lost the cluster: \
+                     {LOSS_REMEDY}",
+                    plan.config.data_dir.display()
+                ),
+                None => {
+ format!("{missing}, and --initial-cluster-state=existing does not create it") }
+            })
+        }
+    }
+}
+
+/// What is known about a member that has run before, and has no log.
+pub(super) fn emptied(id: NodeId, plan: &Plan) -> String {
+    let log = plan.data.log.display();
+    format!("member {id} has already been bootstrapped, but {log} contains no raft log")
+}

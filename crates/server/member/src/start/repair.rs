@@ -1,0 +1,87 @@
+//! Replaces the engine with a verified copy from the other members, before the member opens it.
+
+use std::sync::Arc;
+
+use config::Error;
+use datadir::DataDir;
+use host::Rescue;
+use listen::Bound;
+use raftlog::{Identity, Marker, Opened};
+use tracing::info;
+
+use crate::ask::{self, Expected};
+use crate::plan::{Plan, blocking};
+use crate::serving::{among_peers, serve_peers};
+
+/// What to do with a damaged member of an open cluster.
+const OPEN_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
+     this member: remove it, and add it again with an empty data directory";
+
+/// Replaces the engine with a verified copy. The peer URLs are free again when this returns.
+pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
+    // The log stays open to the end, because its lock keeps other processes out.
+    let mut log = blocking::<_, Error>(plan, |plan| {
+        let log = plan.open_log()?;
+        plan.data.make(&plan.chosen.stores)?;
+        Ok(log)
+    })
+    .await?;
+    let own = log.identity.node;
+    info!("local-member-id" = %own, "starting a repair");
+    let copy = fetch(plan, peers, log.identity).await;
+    blocking(plan, move |plan| {
+        let copy = copy.and_then(|copy| check_history(&plan.data, &log, &copy).map(|()| copy));
+        if let Ok(copy) = &copy {
+            info!("index" = copy.position.index.0, "replacing the data with the verified copy");
+            let fit_log = || host::fit_log(&mut log, copy).map_err(datadir::Error::Raftlog);
+            plan.data.adopt_copy(fit_log)?;
+        }
+        // After a failure, the next start tries the old engine. The cluster may need its vote.
+        plan.data.end_repair()?;
+        copy
+    })
+    .await?;
+    info!("local-member-id" = %own, "repaired local member");
+    Ok(())
+}
+
+/// Fetches a verified copy, unless an earlier start has refused repairs.
+async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result<Marker, Error> {
+    blocking::<_, Error>(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
+    check_closed(plan, identity).await?;
+    let (workers, among_peers) = among_peers(&mut peers)?;
+    let rescue = Arc::new(Rescue::default());
+    let (transport, carried) = plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
+    let serving = serve_peers(peers, carried, workers, plan)?;
+    let config = state::Config { node: identity.node, ..plan.host_config().state };
+    let copy = rescue.fetch(&*transport, &plan.scratch(), config).await;
+    drop(transport);
+    serving.end().await;
+    let engine = plan.data.engine.display();
+    copy.map_err(|why| Error::DataDir(format!("cannot repair {engine}: {why}")))
+}
+
+/// Fails if a member in the flags belongs to an open cluster. This member cannot read that in its
+/// own engine. Members that the flags do not list refuse the repair themselves.
+async fn check_closed(plan: &Plan, identity: Identity) -> Result<(), Error> {
+    let config = &plan.config;
+    let mut others =
+        datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
+    others.retain(|member| member.name != config.name);
+    let others = ask::programs(others, &Expected::Id(identity.cluster), &plan.reach()).await;
+    let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(()) };
+    let (engine, name) = (plan.data.engine.display(), &open.member.name);
+    Err(Error::DataDir(format!(
+        "cannot repair {engine}: member {name} {}; {OPEN_REMEDY}",
+        open.finding
+    )))
+}
+
+/// Rejects a copy that cannot contain the log's committed entries. The refusal is stored, because
+/// the index and the term of another history pass those of this log sooner or later.
+fn check_history(data: &DataDir, log: &Opened, copy: &Marker) -> Result<(), Error> {
+    if let Some(evidence) = host::foreign_history(log, copy) {
+        data.refuse_repairs(&evidence)?;
+    }
+    Ok(data.check_repairable()?)
+}

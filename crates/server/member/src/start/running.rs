@@ -1,0 +1,123 @@
+//! A member whose threads run, from then until it serves clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Api;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use host::Handle;
+use lifecycle::oversight::Oversight;
+use lifecycle::{Event, MemberView};
+use listen::{Bound, Workers};
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::{adoption, oversight};
+use crate::failure::Failure;
+use crate::plan::{Begun, Carried, Plan, blocking};
+use crate::serving::{Servers, among_peers};
+
+/// The pause before a member that starts repeats a read. A member with a full disk is refused at
+/// once.
+const JOIN_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often a member that has not joined updates what it waits for.
+const OBSERVE_EVERY: Duration = Duration::from_millis(250);
+
+/// A member whose threads run. Dropping it ends its tasks.
+pub(crate) struct Running {
+    pub(crate) handle: Handle,
+    /// Is set when the member serves its peers.
+    pub(crate) api: Option<Api>,
+    tasks: JoinSet<()>,
+    /// What the start still needs. The lock only lets other threads share the member.
+    pending: Mutex<Pending>,
+}
+
+struct Pending {
+    distrusts: bool,
+    /// What the peers' server needs.
+    peer_port: Option<(Bound, Carried, Workers)>,
+    /// A read can take longer than an observation, so it continues across them.
+    joining: Option<BoxFuture<'static, Result<(), host::Error>>>,
+}
+
+impl Running {
+    /// Starts the member's threads and its transport.
+    pub(super) async fn start(
+        plan: &Arc<Plan>,
+        begun: Begun,
+        mut port: Bound,
+        distrusts: bool,
+    ) -> Result<Self, Failure> {
+        let (workers, site) = among_peers(&mut port)?;
+        match blocking(plan, move |plan| plan.start(begun, site, distrusts)).await {
+            Ok((handle, carried)) => {
+                let peer_port = Some((port, carried, workers));
+                let pending = Mutex::new(Pending { distrusts, peer_port, joining: None });
+                Ok(Self { handle, api: None, tasks: JoinSet::new(), pending })
+            }
+            Err(failure) => {
+                // The transport may have sockets on that thread. They are free when this returns.
+                workers.end().await;
+                Err(failure)
+            }
+        }
+    }
+
+    pub(super) fn view(&self) -> Box<MemberView> {
+        oversight::view(&self.handle)
+    }
+
+    pub(super) fn serve_peers(
+        &mut self,
+        plan: &Arc<Plan>,
+        servers: &mut Servers,
+    ) -> Result<(), Failure> {
+        let pending = self.pending.get_mut();
+        let port = pending.peer_port.take().expect("the peers are served once");
+        self.api = Some(servers.serve_peers(&self.handle, port, plan)?);
+        if let Some(machine) = Oversight::new(plan.flags(), pending.distrusts) {
+            self.tasks.spawn(oversight::run(machine, Arc::clone(plan), self.handle.clone()));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn await_joining(&mut self) -> Result<Event, Failure> {
+        let (handle, slot) = (&self.handle, &mut self.pending.get_mut().joining);
+        let joining = slot.get_or_insert_with(|| joined(handle.clone()).boxed());
+        let has_joined = match timeout(OBSERVE_EVERY, joining).await {
+            Ok(Ok(())) => slot.take().is_some(),
+            Ok(Err(_)) => return Err(Failure::Stopped(handle.stopped().await)),
+            Err(_) => false,
+        };
+        Ok(Event::Observed(Box::new(MemberView { has_joined, ..*self.view() })))
+    }
+
+    pub(super) async fn compare_beside_etcd(&self) -> Result<(), Failure> {
+        match self.handle.compare_beside_etcd().await {
+            Ok(()) => Ok(()),
+            Err(_) => Err(Failure::Stopped(self.handle.stopped().await)),
+        }
+    }
+
+    /// Gives the data directory its placeholder, at once or when the cluster's level allows it.
+    pub(crate) async fn keep_etcd_out(&mut self, plan: &Arc<Plan>) {
+        adoption::keep_etcd_out(plan, &self.handle, &mut self.tasks).await;
+    }
+}
+
+/// Waits until the cluster knows the member, and the member has applied what the cluster has
+/// committed. Fails if the member stops before.
+async fn joined(handle: Handle) -> Result<(), host::Error> {
+    handle.ready().await?;
+    loop {
+        // A restarted member already knows its cluster, but the cluster must also have a leader.
+        match handle.linearize().await {
+            done @ (Ok(()) | Err(host::Error::Stopped)) => return done,
+            Err(_) => sleep(JOIN_PAUSE).await,
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Carries out the effects of [`Checkpointing`] for a member with a journal, as `host` does.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use journal::{Checkpoint, CheckpointId, Fence, Journal};
+use lifecycle::checkpoints::{Checkpointing, Effect, Event, Observation};
+use units::NodeId;
+
+use super::database::{JournalCall, StoreCall, Stored};
+use super::{MemberEvent, World};
+use crate::checks::{Violation, ensure};
+use crate::member::running::Running;
+use crate::part::CLUSTER;
+
+/// How long a member waits for an append, and for a comparison of the data.
+const WAIT: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_millis(600);
+
+/// The machine's pauses are multiples of this. A run is too short for those of a real member.
+const TIMEOUT: Duration = Duration::from_millis(200);
+
+/// In how many of a thousand comparisons the members confirm the leader's data.
+const CONFIRMED_PERMILLE: u64 = 850;
+
+/// The only piece of each checkpoint. It stands for the records, which the simulation keeps.
+const PIECE: &[u8] = b"records";
+
+impl World {
+    pub(super) fn begin_checkpoints(&mut self, id: NodeId) -> Result<(), Violation> {
+        if self.database().parameters.checkpoint_permille == 0 {
+            return Ok(());
+        }
+        self.member(id).checkpointing = Some(Checkpointing::new(0, TIMEOUT));
+        self.checkpoint(id, Event::Done)
+    }
+
+    /// Passes an event to the machine of a running member, and begins its next effect.
+    pub(super) fn checkpoint(&mut self, id: NodeId, event: Event) -> Result<(), Violation> {
+        let machine = self.member(id).checkpointing.as_mut().expect("the member has started");
+        let call = match machine.next(event) {
+            Effect::Observe => return self.observe_for_checkpoint(id),
+            Effect::Report(..) => {
+                self.note("journal trimmed");
+                return self.checkpoint(id, Event::Done);
+            }
+            Effect::Store(_) => match self.keep_checkpoint(id)? {
+                Some(checkpoint) => StoreCall::Piece(checkpoint),
+                None => return Ok(()),
+            },
+            Effect::Commit(fence, checkpoint) => {
+                let is_confirmed = self.database().confirmed.remove(&id);
+                ensure!(is_confirmed, "{id} commits a checkpoint that no comparison has confirmed");
+                self.database().committed.insert(id, checkpoint);
+                StoreCall::Commit(fence, checkpoint)
+            }
+            Effect::Trim(fence) => self.check_trim(id).map(|()| StoreCall::Trim(fence))?,
+            effect => {
+                let takes = if let Effect::Pause(span) = effect { span..=span } else { WAIT };
+                self.soon(id, takes, MemberEvent::CheckpointWait(effect));
+                return Ok(());
+            }
+        };
+        self.send_to_journal(id, JournalCall::Store(call));
+        Ok(())
+    }
+
+    /// Ends an effect that has only taken time.
+    pub(super) fn checkpoint_waited(
+        &mut self,
+        id: NodeId,
+        effect: Effect,
+    ) -> Result<(), Violation> {
+        let led = self.members[&id].running.as_ref().and_then(Running::leads_term);
+        let database = self.database();
+        let event = match (effect, led) {
+            (Effect::AwaitAppend, Some(term))
+                if database.random.permille(database.parameters.checkpoint_permille) =>
+            {
+                database.committed.remove(&id);
+                Event::Appended(Fence { cluster: CLUSTER, term, leader: id })
+            }
+            (Effect::Verify, _) if database.random.permille(CONFIRMED_PERMILLE) => {
+                database.confirmed.insert(id);
+                Event::Verified
+            }
+            _ => Event::Done,
+        };
+        self.checkpoint(id, event)
+    }
+
+    /// A call for a checkpoint reaches the journal.
+    pub(super) fn store(&mut self, id: NodeId, call: StoreCall) {
+        let now = self.now;
+        let mut connection = self.database().connection(now, id);
+        let event = match call {
+            StoreCall::Piece(checkpoint) => {
+                let stored = connection.put_piece(checkpoint.id, 0, PIECE);
+                Event::Stored(stored.map(|()| checkpoint).map_err(journal::Error::from))
+            }
+            StoreCall::Commit(fence, stored) => {
+                Event::Written(connection.put_checkpoint(fence, stored))
+            }
+            StoreCall::Trim(fence) => Event::Written(connection.trim(fence)),
+        };
+        self.log.add(now, || format!("{call:?} of {id} ends with {event:?}"));
+        let delay = self.database().delay();
+        self.soon(id, delay..=delay, MemberEvent::CheckpointCall(Box::new(event)));
+    }
+
+    /// The sizes are 0, so that a checkpoint is always due, and a reader is always awaited.
+    fn observe_for_checkpoint(&mut self, id: NodeId) -> Result<(), Violation> {
+        let (member, state) = (&self.members[&id], self.published_at(id).expect("it runs"));
+        let status = member.running.as_ref().and_then(Running::status).expect("its node is idle");
+        let mut seen = Observation::of(self.now, &status, &state, 0);
+        seen.state.bytes = 0;
+        self.checkpoint(id, Event::Observed(seen))
+    }
+
+    /// Keeps the member's state; `None` if the member has ended while it was read.
+    fn keep_checkpoint(&mut self, id: NodeId) -> Result<Option<Checkpoint>, Violation> {
+        let read = self.read(id, |it| Ok((it.machine.applied(), it.machine.records()?)))?;
+        let Some((marker, records)) = read else { return Ok(None) };
+        let (name, position) = (CheckpointId(self.events), marker.position);
+        let stored = Stored { marker, records, prefix: self.histories.held(id) };
+        self.database().checkpoints.insert(name, stored);
+        self.database().confirmed.remove(&id);
+        Ok(Some(Checkpoint { id: name, position, pieces: 1, bytes: PIECE.len() as u64 }))
+    }
+
+    /// No member that the leader hears may need the entries before its new checkpoint.
+    fn check_trim(&mut self, id: NodeId) -> Result<(), Violation> {
+        let Some(checkpoint) = self.database().committed.remove(&id) else { return Ok(()) };
+        let status = self.members[&id].running.as_ref().and_then(Running::status);
+        for peer in status.iter().flat_map(|status| &status.peers).filter(|peer| peer.active) {
+            let (reader, index) = (peer.id, checkpoint.position.index);
+            ensure!(
+                peer.matched >= index,
+                "{id} trims up to {index}, but {reader} reads before it"
+            );
+        }
+        Ok(())
+    }
+}

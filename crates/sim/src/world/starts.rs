@@ -1,0 +1,278 @@
+//! Carries out the effects of [`Lifecycle`] and [`Oversight`], as `member` does with files and
+//! sockets. A start takes no time, but the power can fail between any two of its effects.
+
+use lifecycle::oversight::{self, Oversight};
+use lifecycle::survey::{Finding, Surveyed};
+use lifecycle::{
+    Cause, Directory, Effect, Event, Flags, Lifecycle, LogSummary, MemberView, Membership, Origin,
+    RepairNote, StopReason,
+};
+use transport::{PeerProgram, Standing};
+use units::NodeId;
+
+use super::{MemberEvent, World};
+use crate::checks::{Violation, ensure};
+use crate::member::{Loaded, MemberOutput, described};
+use crate::part::CLUSTER;
+use crate::stop::{MemberStop, fault};
+
+/// How a start has ended.
+pub(super) enum Started {
+    Runs,
+    Repairs,
+    Refused,
+    Crashed,
+}
+
+impl World {
+    /// Starts a member with the flags that its operator has given it this time.
+    pub(super) fn run_start(&mut self, id: NodeId) -> Result<Started, MemberStop> {
+        let flags = self.draw_flags(id);
+        let (mut machine, mut event, mut loaded) = (Lifecycle::new(flags), Event::Done, None);
+        loop {
+            let effect = machine.next(event);
+            if self.is_faulty_start(id, self.parameters.starts.crash_permille) {
+                self.note("crash between two steps of a start");
+                self.log.add(self.now, || format!("{id} does not reach {effect:?}"));
+                return Ok(Started::Crashed);
+            }
+            event = match effect {
+                Effect::End { refusal, .. } => {
+                    self.note("start refused");
+                    self.log.add(self.now, || format!("{id} with {flags:?} ends: {refusal:?}"));
+                    return Ok(Started::Refused);
+                }
+                Effect::Repair => {
+                    let now = self.now;
+                    self.member(id).start_offline(now)?;
+                    return Ok(Started::Repairs);
+                }
+                Effect::Run { distrusts, .. } => {
+                    self.run_member(id, loaded, distrusts)?;
+                    let member = self.member(id);
+                    member.lifecycle = Some(machine);
+                    member.oversight = Oversight::new(flags, distrusts);
+                    return Ok(Started::Runs);
+                }
+                effect => self.start_step(id, effect, &mut loaded)?,
+            };
+        }
+    }
+
+    fn draw_flags(&mut self, id: NodeId) -> Flags {
+        let permille = self.parameters.starts.wrong_flag_permille;
+        let [joins, lacks_repair] = [(); 2].map(|()| self.is_faulty_start(id, permille));
+        Flags {
+            joins: self.database.is_none() && (joins || !self.founders().contains(&id)),
+            has_journal: self.database.is_some(),
+            auto_repair: !lacks_repair,
+            learners_max: usize::MAX,
+            ..Flags::default()
+        }
+    }
+
+    fn is_faulty_start(&mut self, id: NodeId, permille: u64) -> bool {
+        self.injects_faults && permille > 0 && self.member(id).random.permille(permille)
+    }
+
+    fn start_step(
+        &mut self,
+        id: NodeId,
+        effect: Effect,
+        loaded: &mut Option<Loaded>,
+    ) -> Result<Event, MemberStop> {
+        let founders = self.founders();
+        let member = self.members.get_mut(&id).expect("the member exists");
+        match effect {
+            Effect::Inspect => return self.inspect_directory(id),
+            Effect::Open => {
+                let opened = loaded.insert(member.load(&self.parameters, &mut self.checks)?);
+                return Ok(Event::Opened(LogSummary::of(&opened.log)));
+            }
+            Effect::OpenEngine => {
+                return Ok(Event::EngineOpened(member.open_engine(&self.parameters)?.0.index()));
+            }
+            Effect::Discover => {
+                let (identity, members) = (member.identity(), founders.into_iter().map(described));
+                return Ok(Event::Discovered(Origin { identity, members: members.collect() }));
+            }
+            Effect::AskMembers => return Ok(Event::Listed(self.first_list(id))),
+            Effect::Match(known) => {
+                let listed = || known.members.iter().map(|member| NodeId(member.id));
+                let fits = !founders.contains(&id) || listed().eq(founders);
+                let (own, mismatch) = (listed().find(|it| *it == id), "other members".to_owned());
+                return Ok(Event::Matched { known, own, mismatch: (!fits).then_some(mismatch) });
+            }
+            Effect::Probe(members, _) => return Ok(Event::Probed(self.probe(members))),
+            Effect::MakeDirectory | Effect::BeginCopy(_) => {}
+            Effect::CreateEngine => member.disk.create_engine(),
+            Effect::OpenForEtcd(version) => {
+                *loaded = None;
+                fault(state::open::seed(&member.disk.open_engine()?, version))?;
+                self.note("joiner seeded");
+            }
+            Effect::CreateLog(identity) => drop(member.disk.open_log(identity)?),
+            Effect::Found(_) => {
+                *loaded = None;
+                let entries = self.founding_entries();
+                if self.is_faulty_start(id, 5 * self.parameters.starts.crash_permille) {
+                    let calls = self.nemesis.within(0..=12);
+                    self.member(id).disk.power_off_after(calls);
+                }
+                self.member(id).found(&entries)?;
+            }
+            Effect::NoteEmptied(_) => member.disk.note_outdated(),
+            Effect::OpenCopy => {
+                let (cluster, is_replaced) = (Some(CLUSTER), false);
+                return Ok(Event::CopyOpened { cluster, has_state: true, is_replaced });
+            }
+            Effect::ReadHead => return Ok(Event::JournalAnswered(Ok(Some(CLUSTER)))),
+            effect => unreachable!("no simulated start has {effect:?}"),
+        }
+        Ok(Event::Done)
+    }
+
+    fn inspect_directory(&mut self, id: NodeId) -> Result<Event, MemberStop> {
+        let disk = &self.members[&id].disk;
+        let contents = disk.contents()?;
+        if contents.has_log && !contents.has_engine && !disk.needs_repair() {
+            return Err(Violation(format!("{id} has lost nothing, but has no engine")).into());
+        }
+        Ok(Event::Inspected(Directory::Own(contents)))
+    }
+
+    fn run_member(
+        &mut self,
+        id: NodeId,
+        loaded: Option<Loaded>,
+        distrusts: bool,
+    ) -> Result<(), MemberStop> {
+        let (now, run) = (self.now, (self.seed, &self.parameters));
+        let member = self.members.get_mut(&id).expect("the member exists");
+        if self.database.is_some() {
+            return member.start_journaled(now, run);
+        }
+        if member.disk.needs_repair() {
+            return Err(Violation(format!("{id} runs although it needs a repair")).into());
+        }
+        let loaded = loaded.map_or_else(|| member.load(&self.parameters, &mut self.checks), Ok)?;
+        member.run(now, loaded, run, distrusts);
+        Ok(())
+    }
+
+    /// The list of the first founder that answers. The operator of a later member has added it, or
+    /// is about to.
+    fn first_list(&self, id: NodeId) -> Option<Membership> {
+        let founders = self.founders();
+        if founders.contains(&id) {
+            return founders.into_iter().find_map(|peer| self.list_of(id, peer));
+        }
+        let mut members = self.newest().voters;
+        members.retain(|voter| *voter != id);
+        let members = members.into_iter().chain([id]).map(described).collect();
+        Some(Membership { cluster: CLUSTER, members })
+    }
+
+    /// What a peer answers. A member that has lost data, or was added later, may not know that
+    /// another one has run. Nothing protects an emptied member that asks only those.
+    fn list_of(&self, id: NodeId, peer: NodeId) -> Option<Membership> {
+        let knows_all = self.founders().contains(&peer) && !self.members[&peer].is_impaired();
+        let answers = peer != id && (knows_all || !self.members[&id].is_emptied);
+        let state = self.published_at(peer).filter(|_| answers && self.is_connected(id, peer))?;
+        let members: Vec<_> = state.members.current.values().cloned().collect();
+        (!members.is_empty()).then_some(Membership { cluster: CLUSTER, members })
+    }
+
+    /// All members report whether the cluster is open.
+    fn probe(&self, members: Vec<state::Member>) -> Vec<Surveyed> {
+        let open = self.newest_state.as_ref().and_then(|state| state.open_version());
+        let mut standing = Standing::default();
+        standing.open_at = open.map(|version| [version.major, version.minor, version.patch]);
+        let finding = Finding::Runs(PeerProgram::Etcdd(standing), None);
+        members.into_iter().map(|member| Surveyed { member, finding: finding.clone() }).collect()
+    }
+
+    /// Passes an event to a member's oversight, and carries out effects until one takes time.
+    pub(super) fn oversee(
+        &mut self,
+        id: NodeId,
+        mut event: oversight::Event,
+    ) -> Result<(), Violation> {
+        use oversight::{Effect, Event};
+        while let Some(view) = self.view(id)
+            && let Some(machine) = &mut self.member(id).oversight
+        {
+            let (delay, effect) = match machine.next(std::mem::replace(&mut event, Event::Done)) {
+                Effect::Observe => {
+                    event = Event::Observed(view);
+                    continue;
+                }
+                Effect::Trust(peer) => {
+                    self.send_to_node(id, node::Event::Trust { peer })?;
+                    continue;
+                }
+                // The rest is about etcd.
+                Effect::AwaitLeaderLoss => return Ok(()),
+                Effect::Stop(reason) => {
+                    self.note("emptied founder noticed");
+                    return self.is_outdated(id, reason);
+                }
+                effect @ Effect::Pause(span) => (span, effect),
+                effect => (2 * self.network.delay(), effect),
+            };
+            self.soon(id, delay..=delay, MemberEvent::Overseen(Box::new(effect)));
+            break;
+        }
+        Ok(())
+    }
+
+    /// Ends an effect of a member's oversight that has taken time.
+    pub(super) fn overseen(
+        &mut self,
+        id: NodeId,
+        effect: oversight::Effect,
+    ) -> Result<(), Violation> {
+        let (oversight::Effect::AskMembers(members), Some(view)) = (effect, self.view(id)) else {
+            return self.oversee(id, oversight::Event::Done);
+        };
+        let peers = members.iter().map(|member| NodeId(member.id));
+        let lists = peers.filter_map(|peer| Some((peer, self.list_of(id, peer)?))).collect();
+        self.oversee(id, oversight::Event::Listed(lists, view))
+    }
+
+    fn view(&self, id: NodeId) -> Option<Box<MemberView>> {
+        let (member, state) = (&self.members[&id], self.published_at(id)?);
+        let has_leader = member.running.as_ref()?.knows_leader();
+        Some(Box::new(MemberView { has_leader, ..MemberView::of(member.identity(), &state) }))
+    }
+
+    /// Ends a member that has found its log outdated, with the note that its machine asks for.
+    pub(super) fn is_outdated(&mut self, id: NodeId, reason: StopReason) -> Result<(), Violation> {
+        let member = self.member(id);
+        ensure!(!member.forgotten.is_empty(), "{id} has lost nothing, but stops: {reason}");
+        member.quarantine = None;
+        let machine = member.lifecycle.as_mut().expect("the member runs");
+        if machine.next(Event::Failed(Cause::Stopped(reason))) == Effect::Note(RepairNote::Outdated)
+        {
+            member.disk.note_outdated();
+        }
+        self.note("old copy noticed");
+        self.kill(id)
+    }
+
+    /// Handles the result of a start. Returns whether the member runs.
+    pub(super) fn finish_start(
+        &mut self,
+        id: NodeId,
+        started: Result<Started, MemberStop>,
+    ) -> Result<bool, Violation> {
+        match started {
+            Ok(Started::Runs) => return Ok(true),
+            Ok(Started::Repairs) => {}
+            Ok(Started::Refused) => self.kill(id)?,
+            Ok(Started::Crashed) => self.crash(id)?,
+            Err(stop) => self.finish_step(id, MemberOutput::with_effects(Err(stop)))?,
+        }
+        Ok(false)
+    }
+}

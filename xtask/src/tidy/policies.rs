@@ -1,0 +1,72 @@
+//! Only the listed modules ask whether a cluster is open for etcd, or has a journal. Others use a
+//! policy that one of these has chosen.
+
+use super::{Complaint, source::Source, workspace::Workspace};
+
+/// The names by which code asks.
+const QUESTIONS: [&str; 2] = ["has_journal", "open_version"];
+
+/// The crates of a running member.
+const CHECKED: [&str; 3] = ["crates/core/", "crates/machine/", "crates/server/"];
+
+/// The files and folders that may ask, with their reasons.
+const ASKING: &[(&str, &str)] = &[
+    ("crates/core/lifecycle/src/", "decides how a member starts"),
+    ("crates/core/node/src/policy.rs", "chooses the node's policy"),
+    ("crates/core/state/src/", "stores whether the cluster is open, and applies etcd's rules"),
+    ("crates/core/upkeep/src/", "opens and closes clusters"),
+    ("crates/machine/etcd/src/", "reports changes of that state"),
+    ("crates/machine/replica/src/member.rs", "refuses a journal"),
+    ("crates/server/api/src/policy.rs", "chooses the API's policy"),
+    ("crates/server/datadir/src/copy.rs", "reads etcd's directories"),
+    ("crates/server/datadir/src/etcd/", "converts directories"),
+    ("crates/server/host/src/disks/from_etcd.rs", "installs etcd's snapshots"),
+    ("crates/server/host/src/handle.rs", "offers the question to programs"),
+    ("crates/server/host/src/log_lines.rs", "logs openings"),
+    ("crates/server/host/src/peers.rs", "tells the transport"),
+    ("crates/server/host/src/requests.rs", "encodes proposals for etcd"),
+    ("crates/server/host/src/requests/v2_expiry.rs", "expires the v2 keys that etcd writes"),
+    ("crates/server/host/src/start.rs", "joins the parts"),
+    ("crates/server/host/src/threads/effects.rs", "sends snapshots to etcd"),
+    ("crates/server/member/src/plan.rs", "reads the flags"),
+];
+
+pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+    let asking: Vec<(&str, usize)> =
+        workspace.sources.iter().filter_map(|one| Some((&*one.path, question(one)?))).collect();
+    let unlisted = asking
+        .iter()
+        .filter(|(path, _)| !ASKING.iter().any(|(allowed, _)| path.starts_with(allowed)))
+        .map(|(path, line)| {
+            let what = "asks for the kind of cluster: use a policy, see tidy/policies.rs";
+            Complaint::new(format!("{path}:{line}"), what.to_owned())
+        });
+    let stale = ASKING
+        .iter()
+        .filter(|(allowed, _)| !asking.iter().any(|(path, _)| path.starts_with(allowed)))
+        .map(|(path, _)| Complaint::new(*path, "remove it from tidy/policies.rs".to_owned()));
+    unlisted.chain(stale).collect()
+}
+
+/// A line in which the product's code asks.
+fn question(source: &Source) -> Option<usize> {
+    let is_checked = CHECKED.iter().any(|folder| source.path.starts_with(folder));
+    let asks = |name| source.find(&[name]).find(|line| !source.is_test(*line));
+    QUESTIONS.into_iter().filter(|_| is_checked).find_map(asks)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listed_modules_may_ask() {
+        let is_reported = |path: &str| {
+            let source = Source::parse(path, "fn a() { b.has_journal(); }").expect("it is Rust");
+            let workspace = Workspace { packages: vec![], sources: vec![source], texts: vec![] };
+            check(&workspace).iter().any(|complaint| complaint.place == format!("{path}:1"))
+        };
+        assert!(is_reported("crates/core/node/src/node.rs"));
+        assert!(!is_reported("crates/core/node/src/policy.rs"));
+    }
+}
