@@ -2,6 +2,24 @@
 //!
 //! One PostgreSQL with a synchronous standby serves the whole run. kine runs all its rows first.
 //! Each store gets an empty database, so no side pays for the vacuum of the other's tables.
+//!
+//! The rows, which `--rows` selects:
+//!
+//! - `pages`: 4 clients read random pages of 500 among 100,000 keys at a fixed revision. Each
+//!   response counts the remaining keys, for which kine needs a second query.
+//! - `gets`: 1,000 clients on 20 connections send linearizable gets for these keys.
+//! - `put`: one client puts new keys, which is kine's cheapest put, and then sends updates. `psql`
+//!   then commits single rows, which shows the database's share.
+//! - `updates`: 1,000 clients send Kubernetes' update transaction, each for its own keys.
+//! - `events`: one of two servers gets 200 puts a second, and the other has the watcher. The time
+//!   runs from a put's planned start. kine polls once a second, and in a second run every 10 ms.
+//! - `members`: 200 updates and 200 gets a second are spread over 1, 3, 5 and 9 members.
+//! - `idle`: 100 clusters with one member each have no clients.
+//! - `long`: three members get 500 updates a second for 100,000 keys, and 30 compactions. The
+//!   database's size includes indexes and dead rows, with the default autovacuum.
+//!
+//! One SQL statement inserts kine's keys, and the reads run before any update. kine is limited to
+//! 20 connections (`--kine-connections`), because 1,000 clients would exceed `max_connections`.
 
 mod costs;
 mod database;
