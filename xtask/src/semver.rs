@@ -6,6 +6,9 @@
 //!
 //! A listing contains the facts on which a program can rely, for each item of the offered crates
 //! and each type that these items mention. A break is a fact of the release that is missing.
+//!
+//! `cargo-semver-checks` is not used, because it does not follow re-exports into other crates or
+//! compare the types of fields and results.
 
 mod describe;
 mod index;

@@ -3,6 +3,8 @@
 //! A build has every group, unless the Cargo feature `minimal` is on. Then it has only the groups
 //! whose features are on. The choice is a constant, so all code is checked in every build, and the
 //! code of a group that is left out is not linked.
+//!
+//! Only `minimal` removes commands, because a build with `--no-default-features` must keep all.
 
 use crate::failure::Failure;
 

@@ -47,6 +47,40 @@
 //! - A run has two phases. In the first, any fault can happen. In the second, all faults are
 //!   repaired, and the cluster must finish its outstanding work within a bounded time.
 //!
+//! # What it checks
+//!
+//! - A simple model applies the same commands, and a search finds an order of all client calls that
+//!   explains their results.
+//! - A member fails only because of a fault that the simulator has caused.
+//! - Each request is in the committed log at most once, and exactly once if it was answered.
+//! - No lease ends before its TTL has passed since the last renewal that was answered.
+//!
+//! With `upkeep`:
+//!
+//! - The alarm CORRUPT names no member that has only hashed the right data, and is never raised in
+//!   a cluster without wrong data.
+//! - A repair installs exactly the right state of its index, and only if a majority of the voters
+//!   has confirmed it without the repaired member.
+//! - A learner is promoted only after it has caught up and shown the right keyspace.
+//! - The cluster's version and level never exceed those of a member, and a downgrade does not end
+//!   early.
+//! - At the end, every member has the right keyspace, no alarm is left, and all promotions,
+//!   upgrades and downgrades are complete. This needs a majority of voters with the right data.
+//!
+//! With a journal:
+//!
+//! - A member applies only entries that the journal holds durably.
+//! - No member reports a loss unless entries were lost, or it has reached the primary from before a
+//!   failover.
+//! - After a loss, no member applies an entry or a checkpoint of the new history after a lost
+//!   entry, and each member that holds a lost entry stops.
+//! - At the end, each member can write, all have the same state, and exactly the running members
+//!   are listed.
+//!
+//! The faults stay within what a repair promises. Only a minority of the voters has wrong or lost
+//! data at a time. A member on an old copy is connected only to the leader that can reveal it. Work
+//! takes no time in random runs, so background work rests only in `stories/scheduling.rs`.
+//!
 //! # What it does not know
 //!
 //! `host` with its threads, sockets and real disks. So decisions of `host` are not simulated, such

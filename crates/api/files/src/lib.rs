@@ -17,6 +17,10 @@
 //!   streams are dropped, or by [`remove_copies_and_exit`]. If the process is killed, the next
 //!   opening removes it.
 //!
+//! # Why a copy
+//!
+//! Opening an engine or a log changes its files, and a snapshot has no index of its keys.
+//!
 //! # What it does not know
 //!
 //! The formats of files, which belong to `datadir`, and how `state` answers a range.

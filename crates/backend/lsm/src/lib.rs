@@ -60,6 +60,21 @@
 //! - Insertions become slower if a huge batch puts millions of keys into one memtable.
 //! - A view keeps the files that it reads on the disk.
 //!
+//! # Why it is built this way
+//!
+//! - The merges of `lsm-tree` rewrite whole levels, and cannot be replaced. Here, each table has
+//!   its own files, and a value that is appended is written again only when its file has much
+//!   waste.
+//! - `lsm-tree` syncs its list of files under a lock that every read takes. This crate publishes
+//!   its own state, so reads do not take that lock.
+//! - A sample of each file decides on its compression, on every level, because most files are never
+//!   merged. Compression halves the space, and costs gets a fifth.
+//! - Larger blocks slow down gets and pages. Smaller filters slow down puts of new keys. Indexes
+//!   and filters are partitioned, because the cache holds too few whole ones for ten million keys.
+//! - `fjall` is the same tree with a journal, which repeats the writes of the raft log and is
+//!   replayed at each start. `redb` reads faster, but writes more slowly and needs two to four
+//!   times the disk space.
+//!
 //! # What it does not know
 //!
 //! What keys and values mean, and the raft log.

@@ -26,6 +26,20 @@
 //!
 //! A dead head stays until a compaction removes its tombstone. So a scan of `heads` visits every
 //! key that exists at any revision that is not compacted.
+//!
+//! # Why this layout
+//!
+//! Two layouts that store records by key were measured: one with all versions under the key, and
+//! one that moves superseded versions to a second table. With both, watchers catch up over ten
+//! times more slowly. In the first, each put also seeks the newest version, and each page skips all
+//! old ones. In the second, each update moves its predecessor.
+//!
+//! Whole heads make a page one scan, but double the disk space and the work of merges. So only
+//! small stores have them.
+//!
+//! The fences are in the engine and in memory, because Kubernetes asks for a count with every page.
+//! With the engine alone, a count would read thousands of records. With memory alone, a start would
+//! read every key.
 
 use alloc::format;
 use alloc::vec::Vec;

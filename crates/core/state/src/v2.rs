@@ -8,6 +8,9 @@
 //! A request makes no revision and no event for watchers of the v3 API. Nodes expire when a
 //! [sync](Request::sync) is applied. The machine has no calendar time, so its owner proposes that,
 //! at [`Store::next_expiry_ns`].
+//!
+//! A request travels in a range with an empty key, and its answer in the previous value of a put,
+//! because `Command` and `Outcome` are released and get no field or variant.
 
 use auth::Auth;
 use backend::{Fault, View};

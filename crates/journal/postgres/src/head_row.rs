@@ -3,6 +3,9 @@
 //! While another client keeps a snapshot open, as `pg_dump` does, the server keeps each version of
 //! the row, and the index leads to all of them. The row then moves to a new page every few dozen
 //! writes. So the leader remembers where it has written the row, and names that place.
+//!
+//! The primary key stays, although its check reads all versions whenever the row changes its page.
+//! Dropping it would need a lock that `pg_dump` blocks, and a schema that earlier releases refuse.
 
 use journal::Fault;
 use tokio_postgres::Row;

@@ -1,4 +1,7 @@
 //! The traits of a state machine, and of the context that most machines use.
+//!
+//! A machine acts on a context instead of returning effects. etcd's machine must send events,
+//! publish and answer in a fixed order, and a list of effects would allocate for each group.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -14,6 +14,17 @@
 //! If the whole cluster stops, each conversion translates the entries of the log. In an open
 //! cluster the other members keep running, so no entry may change: [`adopt_beside`] and
 //! [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place) convert one member of it.
+//!
+//! A member reads its state twice for a snapshot file, because the file begins with its size and
+//! its root. It streams the file without storing it, so a backup also works on a full disk.
+//!
+//! A restore writes versions straight into the new engine, and sorts the other tables in a
+//! temporary one. So large values are written once, and memory does not grow with the file.
+//!
+//! Converted data stays in the same directory, because every tool that copies, removes or restores
+//! a member knows only that one. Before etcd 3.6, the members come from the `.snap` file and the
+//! log, because old databases can list members that do not exist. The way back removes etcd's
+//! former files, because an etcd on them would have forgotten its votes.
 
 mod adopt;
 mod beside;

@@ -1,5 +1,7 @@
 //! Sends the requests of `object_store` with the TLS of all other connections, and decides which
 //! failures it repeats.
+//!
+//! `reqwest` would add a second HTTP client, and other rules for certificates.
 
 use std::error::Error as StdError;
 use std::net::IpAddr;
