@@ -3,6 +3,9 @@
 //! Only the commands that can read a file have these flags. All others reject them with the rest of
 //! their arguments, so they never use a cluster instead. The flags have no variables, because a
 //! script may use those names for itself.
+//!
+//! As global flags, they would let `etcdctl snapshot restore --data-dir` in an old script print
+//! help and succeed.
 
 use std::path::PathBuf;
 

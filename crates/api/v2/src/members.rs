@@ -1,4 +1,8 @@
 //! `/v2/members` and `/v2/machines`.
+//!
+//! The v2 session lists the members, because users of the v2 API have no identity in the v3 API,
+//! and their clients need the list to find the endpoints. Changes go through the service `Cluster`,
+//! which checks them again.
 
 use axum::http::{Method as Verb, StatusCode, header};
 use axum::response::{IntoResponse, Response};

@@ -1,4 +1,8 @@
 //! The cluster of a client as an implementation of the contract. `table.rs` lists its calls.
+//!
+//! A watch or keep-alive stream counts as open when a connection has accepted it. etcd sends the
+//! headers of these streams with their first answer, and a client may send its first request much
+//! later. Waiting for the headers would time out idle streams.
 
 use std::error::Error as _;
 use std::sync::Arc;

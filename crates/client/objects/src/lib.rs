@@ -4,6 +4,8 @@
 //!   k8s\0, envelope, protobuf ──► fields, named by fields.txt ──► tree ──► lines of YAML
 //! ```
 //!
+//! The fields are in a text table, because that needs no generated code.
+//!
 //! # Invariants
 //!
 //! - A field that the table lacks, or that does not fit its type, is shown by its number. Only

@@ -2,6 +2,11 @@
 //!
 //! The journal decides between candidates, so there are no votes. An acquisition fails if the
 //! leader has written since the head was read. These rules only keep a live leader in place.
+//!
+//! After the transport has reported the leader as down, a follower acquires a term if the head is
+//! unchanged for four heartbeats. A leader that misses a follower's answer writes at each
+//! heartbeat. So the rule needs no third member, one broken link deposes no leader, and an idle
+//! leader writes only twice in an election timeout.
 
 use core::time::Duration;
 

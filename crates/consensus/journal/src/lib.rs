@@ -18,6 +18,9 @@
 //! the head, and acquires a new term if the head stays unchanged. A leader that hears none of
 //! several running peers stops writing once, so that they can do that.
 //!
+//! A read proves neither a commit nor a loss. A primary can show a row that its standby lacks, and
+//! a primary that a failover has replaced can still answer with an old page.
+//!
 //! # Invariants
 //!
 //! - Only committed entries enter the local log, so that log is never truncated. An entry that a

@@ -7,6 +7,8 @@
 //!
 //! Long keys with the same beginning are neighbours in the engine, but in random order. A scan that
 //! reaches them sorts them.
+//!
+//! Engines limit keys to 64 KB, and etcd limits only the request.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;

@@ -4,6 +4,10 @@
 //! thread takes longer than the work itself. So a thread that has work for an idle owner does it
 //! inline. With many requests in flight this is slower, because queued work is done in batches.
 //! Then all work is left to the owners' threads.
+//!
+//! Work that waits for a disk is not done on the thread of a socket. That would save one more
+//! switch, but took 60 threads and twice the memory in a trial. If the thread of peers synced or
+//! applied, a stalled disk would also end all connections to peers.
 
 use alloc::vec::Vec;
 

@@ -24,6 +24,9 @@
 //!
 //! Patch releases of etcd have added rules. This program follows the newest ones, and reports a
 //! [`Doubt`] for each entry that an older patch applies differently.
+//!
+//! The open version is stored, because the version `3.7.0` without a level could be etcd or the
+//! first release.
 
 mod limits;
 mod passwords;

@@ -8,6 +8,9 @@
 //!
 //! Many clusters share the tables. The first connection creates them.
 //!
+//! The calls are functions of PL/pgSQL, because the server keeps their plans also behind a pooler.
+//! A trim deletes in steps, without the head's lock.
+//!
 //! # Invariants
 //!
 //! - Each statement is a whole transaction, and takes one round trip. So a member that freezes

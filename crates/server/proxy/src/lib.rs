@@ -5,6 +5,9 @@
 //!           └► pages: health, metrics   cluster ◄─ remote client ◄─ namespace ◄─ leasing ◄─┘
 //! ```
 //!
+//! The proxy limits only the time in which it looks for a member, because a long range must not
+//! fail for passing a proxy. A client cancels its own call.
+//!
 //! # Invariants
 //!
 //! - The proxy has no user. Each call carries the token of its caller, and the cluster decides. So

@@ -3,6 +3,9 @@
 //! This crate is the crate `member` with all front ends. Its features choose the parts. A program
 //! that leaves out front ends depends on `member` instead.
 //!
+//! The features for front ends are in `member`, because features only add: a program that uses this
+//! crate with `default-features = false` must keep all front ends.
+//!
 //! # Where to start
 //!
 //! The [`guide`], then [`Config`] and [`Member`].

@@ -11,6 +11,9 @@
 //!
 //! The first byte shows that the peer's HTTP server and all proxies have passed the upgrade on.
 //! Without it, the lane stays on gRPC.
+//!
+//! HTTP/2 also copies each entry several times. Opening with gRPC keeps earlier releases and
+//! proxies working.
 
 mod receiving;
 mod sending;
