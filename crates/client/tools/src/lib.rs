@@ -43,3 +43,5 @@ mod page;
 pub mod probe;
 #[cfg(any(feature = "doctor", feature = "migrate"))]
 mod shell;
+#[cfg(any(feature = "doctor", feature = "migrate"))]
+mod survey;

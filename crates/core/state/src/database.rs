@@ -17,23 +17,28 @@
 mod loading;
 mod open;
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
 use backend::{Direction, Fault, Projection, Step, Table, View};
+use bytes::Bytes;
 use mvcc::RevisionKey;
 use proto::limits::RECORD_KEY;
 use serde_json::json;
 use units::{NodeId, Revision};
 
-pub use self::loading::{Bucket, Compactions, File, bump, compare, load, load_limits, set_members};
+pub use self::loading::{Compactions, File, bump, compare, load, load_limits, set_members};
 pub use self::open::{OpenState, dump_open, stream_open, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
 use crate::records::limits::Limits;
 use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
 pub use mvcc::Stored;
+
+/// The records of a bucket, in ascending order.
+pub type Bucket<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + 'a>;
 
 /// The bucket of the cluster's version.
 pub const CLUSTER: &str = "cluster";

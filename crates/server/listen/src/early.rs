@@ -39,8 +39,8 @@ pub(crate) async fn until_serving<S: AsyncRead + AsyncWrite + Unpin>(
     match starting.filter(|starting| starting.wait.borrow().is_some()) {
         // Boxed, so that the tasks of all other connections stay small.
         Some(starting) => Box::pin(starting.hold(stream)).await,
-        // Without a buffer, all reads go to the stream.
-        None => Some(BufReader::with_capacity(0, stream)),
+        // Reads that are at least as large as the buffer go straight to the stream.
+        None => Some(BufReader::with_capacity(1, stream)),
     }
 }
 

@@ -62,8 +62,11 @@ impl World {
     fn draw_flags(&mut self, id: NodeId) -> Flags {
         let permille = self.parameters.starts.wrong_flag_permille;
         let [joins, lacks_repair] = [(); 2].map(|()| self.is_faulty_start(id, permille));
+        // One founder must found the cluster. The others need all founding entries in one message,
+        // as real members get them: with fewer, they would take a part of the voters for all.
+        let may_join = id != NodeId(1) && self.parameters.message_bytes >= 1 << 20;
         Flags {
-            joins: self.database.is_none() && (joins || !self.founders().contains(&id)),
+            joins: self.database.is_none() && (joins && may_join || !self.founders().contains(&id)),
             has_journal: self.database.is_some(),
             auto_repair: !lacks_repair,
             learners_max: usize::MAX,

@@ -5,12 +5,13 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use client::{Consistency, Error};
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join, join_all};
 use proto::etcdserverpb::{self, StatusResponse};
 use serde::{Serialize, Serializer};
 
 use super::access::{Access, Contact, Miss, Sample, now_ms};
 use super::metrics::{Counters, Metrics};
+use crate::survey::{ask_all, is_from};
 
 /// The members of a cluster at one time.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -184,12 +185,13 @@ pub async fn survey(access: &Access) -> Result<Survey, Error> {
     // This list needs no quorum.
     let list = client.members(Consistency::Serializable).await?;
     let header = list.header.unwrap_or_default();
-    let mut endpoints = endpoints(&list.members, client.endpoints());
-    endpoints.retain(|endpoint| endpoint.as_ref().is_none_or(|url| access.may_ask(url)));
     let time_ms = now_ms();
-    let asking: Vec<_> = endpoints.iter().map(|one| access.sample_at(one.clone())).collect();
-    let answers = join_all(asking).await;
-    let answers: Vec<_> = endpoints.into_iter().zip(answers).collect();
+    let ask = |url: String| access.may_ask(&url).then(|| access.sample_at(Some(url)));
+    // A client without a socket has no endpoint.
+    let direct = OptionFuture::from(client.endpoints().is_empty().then(|| access.sample_at(None)));
+    let (answers, direct) = join(ask_all(&list, client.endpoints(), ask), direct).await;
+    let answers = answers.into_iter().map(|(url, answer)| (Some(url), answer));
+    let answers: Vec<_> = answers.chain(direct.map(|answer| (None, answer))).collect();
     let mut members: Vec<Member> = Vec::new();
     for listed in list.members {
         let answer = answer_of(&listed, header.cluster_id, &answers);
@@ -403,20 +405,6 @@ fn mark_disconnected(members: &mut [Member]) {
     }
 }
 
-/// The endpoints to ask. The client's own come last, because a proxy can stand for several members.
-/// `None` stands for a client without a socket.
-fn endpoints(members: &[etcdserverpb::Member], own: &[String]) -> Vec<Option<String>> {
-    let mut endpoints = Vec::new();
-    for endpoint in members.iter().flat_map(|member| &member.client_urls).chain(own) {
-        let endpoint = Some(endpoint.clone());
-        if !endpoints.contains(&endpoint) {
-            endpoints.push(endpoint);
-        }
-    }
-    endpoints.extend(own.is_empty().then_some(None));
-    endpoints
-}
-
 /// The first answer that this member has given, or the reason why its own URLs have given none.
 fn answer_of(
     listed: &etcdserverpb::Member,
@@ -426,8 +414,7 @@ fn answer_of(
     let mut miss = None;
     for (endpoint, answer) in answers {
         let url = endpoint.as_ref().filter(|url| listed.client_urls.contains(url));
-        let header = answer.as_ref().ok().and_then(|sample| sample.status.header);
-        if header.is_some_and(|one| one.cluster_id == cluster_id && one.member_id == listed.id) {
+        if answer.as_ref().is_ok_and(|sample| is_from(&sample.status, cluster_id, listed.id)) {
             return answer.clone();
         }
         if let Some(url) = url.filter(|_| !matches!(miss, Some(Miss::Unasked(_)))) {

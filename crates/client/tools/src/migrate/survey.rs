@@ -4,12 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use client::{Client, Code, Consistency, Error, Reason};
-use futures_util::future::join_all;
 use proto::OUT_OF_SERVICE;
 use proto::etcdserverpb::{Member, MemberListResponse, StatusResponse};
 use proto::migratepb::{self, MemberProgram};
 
 use crate::shell::endpoints_flag;
+use crate::survey::{ask_all, is_from};
 
 /// Enough for a member to hash 8 GiB.
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -148,27 +148,18 @@ impl Survey {
     ) -> Result<Self, MigrateError> {
         let mut list = list_members(client).await?;
         list.members.sort_by_key(|member| member.id);
-        // The client's endpoints come last, because a proxy can stand for several members.
-        let mut endpoints: Vec<String> = Vec::new();
-        let advertised = list.members.iter().flat_map(|member| &member.client_urls);
-        for endpoint in advertised.chain(client.endpoints()) {
-            if !endpoints.contains(endpoint) {
-                endpoints.push(endpoint.clone());
-            }
-        }
-        let asking = endpoints.into_iter().map(|endpoint| contact(client, endpoint, options));
-        let answers = join_all(asking).await;
+        let ask = |endpoint| Some(contact(client, endpoint, options));
+        let answers = ask_all(&list, client.endpoints(), ask).await;
+        let answers: Vec<_> = answers.into_iter().map(|(_, answer)| answer).collect();
         let is_denied =
             |error: &&Error| matches!(error.reason(), Reason::PermissionDenied | Reason::UserEmpty);
         if let Some(error) = answers.iter().filter_map(|one| one.as_ref().err()).find(is_denied) {
             return Err(error.clone().into());
         }
-        let cluster = list.header.map(|header| header.cluster_id);
+        let cluster = list.header.unwrap_or_default().cluster_id;
         let surveyed = |listed: Member| {
-            let contact = answers.iter().flatten().find(|contact| {
-                let header = contact.status.header.unwrap_or_default();
-                Some(header.cluster_id) == cluster && header.member_id == listed.id
-            });
+            let mut contacts = answers.iter().flatten();
+            let contact = contacts.find(|one| is_from(&one.status, cluster, listed.id));
             let version = contact.map(|contact| contact.status.version.clone());
             let program = version.map_or(Program::Unreachable, Program::Etcd);
             Surveyed { listed, program, contact: contact.cloned() }

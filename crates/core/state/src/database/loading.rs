@@ -23,8 +23,8 @@ use proto::limits::{LimitChange, LimitList, RECORD_KEY};
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
-    BUCKETS, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, LIMITS, MEMBERS, MEMBERS_REMOVED,
-    META, Origin, SCHEDULED, V2,
+    BUCKETS, Bucket, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, LIMITS, MEMBERS,
+    MEMBERS_REMOVED, META, Origin, SCHEDULED, V2,
 };
 use crate::apply::keys::attach;
 use crate::published::Published;
@@ -48,9 +48,6 @@ const LOADED: CommonVersion =
 /// it as a key that cannot be deleted, so no compaction removes it from the hash.
 const BUMPED: &str = "it was restored with --bump-revision, which leaves a record that only etcd \
     hashes; stop all members and start them with etcdd together, or copy the keys to a new cluster";
-
-/// The records of a bucket, in ascending order.
-pub type Bucket<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + 'a>;
 
 type OpenBucket<'a> = Box<dyn Fn(&str) -> Result<Bucket<'a>, Fault> + 'a>;
 

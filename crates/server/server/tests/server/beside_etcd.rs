@@ -52,7 +52,7 @@ const PATIENT: &str = "--election-timeout=50000";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_cannot_run_beside_etcd_names_its_version_and_creates_nothing() {
     for (state, minor, why) in [
-        ("--initial-cluster-state=new", 6, "runs etcd 3.6.9: etcdd cannot found a cluster"),
+        ("--initial-cluster-state=new", 3, "runs etcd 3.3.9: etcdd can run only beside"),
         ("--initial-cluster-state=existing", 3, "runs etcd 3.3.9: etcdd can run only beside"),
     ] {
         let seat = Seat::new("one");
