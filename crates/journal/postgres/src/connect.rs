@@ -49,6 +49,8 @@ impl Servers {
         let (mut session, version, host) = self.open_any(self.chosen().await?).await?;
         if version == 0 {
             session.close();
+            // Another host may have the tables.
+            self.avoid(host);
             return Ok(None);
         }
         schema::migrate(&mut session, version).await?;

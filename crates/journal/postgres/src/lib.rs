@@ -6,7 +6,7 @@
 //!                        etcdd_heads   etcdd_reigns   etcdd_batches   etcdd_pieces
 //! ```
 //!
-//! Many clusters share the tables. The first connection creates them.
+//! Many clusters share the tables. The first write creates them.
 //!
 //! The calls are functions of PL/pgSQL, because the server keeps their plans also behind a pooler.
 //! A trim deletes in steps, without the head's lock.

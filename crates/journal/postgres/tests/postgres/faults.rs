@@ -9,7 +9,7 @@ use journal::{CheckpointId, Error, FaultKind, Journal};
 use journal_postgres::Database;
 use units::{Index, Term};
 
-use crate::{append, led, open, unknown};
+use crate::{FENCE, append, led, open, unknown};
 
 #[test]
 fn a_read_only_database_is_reported_until_it_accepts_writes() {
@@ -118,7 +118,7 @@ fn a_migration_behind_one_that_waits_for_the_standby_leaves_no_session() {
     primary.standby(Replication::Synchronous).kill();
     let mut journal = open(&primary.url(), "a");
     for _ in 0..2 {
-        assert_eq!(journal.head().unwrap_err().kind, FaultKind::Unreachable);
+        assert_eq!(unknown(journal.create(FENCE.cluster, None)).kind, FaultKind::Unreachable);
     }
     primary.wait_for("select count(*) from pg_locks where not granted", "0");
 }

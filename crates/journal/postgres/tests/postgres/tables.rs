@@ -29,8 +29,8 @@ fn existing_tables_need_no_right_to_create() {
     let server = Postgres::start();
     server.sql(&format!("create role guest login password '{PASSWORD}'"));
     let url = format!("{}?user=guest", server.url());
-    assert_eq!(open(&url, "a").head().unwrap_err().kind, FaultKind::Refused);
-    open(&server.url(), "a").head().unwrap();
+    assert_eq!(unknown(open(&url, "a").create(FENCE.cluster, None)).kind, FaultKind::Refused);
+    led(&server.url(), "other");
     server.sql("grant select, insert, update, delete on all tables in schema public to guest");
     led(&url, "a").trim(FENCE).unwrap();
 }
