@@ -49,7 +49,7 @@ pub enum ClientCertificates {
 }
 
 pub(crate) enum SourceKind {
-    Member(Services, ClientCertificates),
+    Member(Box<Services>, ClientCertificates),
     Cluster(Option<Box<tls::Settings>>),
     File,
 }
@@ -59,7 +59,7 @@ impl Source {
     #[must_use]
     pub fn member(name: &str, services: Services, certificates: ClientCertificates) -> Self {
         let client = Client::over(services.clone());
-        Self::new(SourceKind::Member(services, certificates), name, client)
+        Self::new(SourceKind::Member(Box::new(services), certificates), name, client)
     }
 
     /// The cluster of a client, its TLS settings, and the name of its user if that is known.
@@ -146,7 +146,7 @@ impl Login {
         token: Option<Arc<str>>,
     ) -> Result<Self, Error> {
         let client = match &source.kind {
-            SourceKind::Member(own, _) => Client::over_connection(own.clone(), connection),
+            SourceKind::Member(own, _) => Client::over_connection(Services::clone(own), connection),
             SourceKind::Cluster(_) | SourceKind::File => source.client.clone(),
         };
         let client = with_token(client, token.as_deref())?;

@@ -104,6 +104,9 @@ others! {
     limits_need_upgrade =>
         FailedPrecondition "etcdd: quotas and limits need command level 8: upgrade all members, \
                             and run `etcdctl upgrade finish`",
+    needs_founders =>
+        FailedPrecondition "etcdserver: not capable: the cluster is new, and not all of its \
+                            members have started: start or remove the others",
     needs_upgrade =>
         FailedPrecondition "etcdserver: not capable: the cluster's command level is too low: \
                             upgrade all members, and run `etcdctl upgrade finish`",
@@ -326,7 +329,8 @@ pub(crate) fn of_obstacle(obstacle: Obstacle) -> Status {
 /// Like [`of_proposal`], but names a fault of the journal.
 pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
     if error == host::Error::NotCapable && Policy::of(handle).has_levels {
-        return needs_upgrade();
+        let is_founding = handle.peek(state::Published::is_undecided);
+        return if is_founding { needs_founders() } else { needs_upgrade() };
     }
     of_journal(handle, error).unwrap_or_else(|| of_proposal(error))
 }

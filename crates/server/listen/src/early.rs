@@ -8,7 +8,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// So many bytes of a connection are read to find the path of its first request.
 const LINE_BYTES_MAX: usize = 256;
@@ -23,8 +23,10 @@ pub struct Starting {
     /// What the server waits for; `None` once it serves. If the sender is dropped before that, the
     /// connections are closed.
     pub wait: watch::Receiver<Option<String>>,
-    /// How long a `GET` of this path waits for the server before [`page`](Self::page) answers it;
-    /// `None` if it waits without a limit.
+    /// When the server began to start.
+    pub began: Instant,
+    /// From how long after that [`page`](Self::page) answers a `GET` of this path; `None` if the
+    /// request waits for the server without a limit.
     pub patience: fn(&str) -> Option<Duration>,
     /// The status and the text for this path and this wait.
     pub page: fn(&str, &str) -> (StatusCode, String),
@@ -52,7 +54,7 @@ impl Starting {
             let path = path_of(stream.fill_buf().await.ok().filter(|read| !read.is_empty())?);
             match path.and_then(|path| Some(((self.patience)(&path)?, path))) {
                 Some((patience, path)) => {
-                    tokio::time::sleep(patience).await;
+                    sleep_until(self.began + patience).await;
                     Some(path)
                 }
                 None => std::future::pending().await,

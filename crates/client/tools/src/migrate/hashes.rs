@@ -55,7 +55,7 @@ pub(super) async fn hashes(survey: &Survey) -> Result<Hashes, MigrateError> {
                     Err(format!("it has not reached revision {revision}"))
                 }
                 Some(Err(error)) => Err(error.to_string()),
-                None => Err("it cannot be asked".to_owned()),
+                None => Err("it cannot be asked at its own client URL".to_owned()),
             });
             return Ok(Hashes { revision, of_members: of_members.collect() });
         }

@@ -44,7 +44,8 @@ async fn find_voter(
     let mut survey = Survey::take(client, options).await?;
     survey.find_etcdd().await?;
     let Some(voter) = survey.etcdd.clone().filter(|contact| !contact.status.is_learner) else {
-        let why = "each voter runs etcd or an etcdd without this command, or is not reachable";
+        let why = "each voter runs etcd or an etcdd without this command, or is not reachable \
+                   at its own client URL; a proxy is not enough";
         return Err(prevented(why.to_owned()));
     };
     Ok((survey, voter.client))

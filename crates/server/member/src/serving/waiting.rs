@@ -7,7 +7,7 @@ use lifecycle::Wait;
 use listen::Starting;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 /// A start that takes longer than this is logged, and fails the health checks that wait for it. The
@@ -20,6 +20,7 @@ const LOG_EVERY: Duration = Duration::from_secs(15);
 /// What a member waits for.
 pub(super) struct Waiting {
     peer_urls: Vec<String>,
+    began: Instant,
     /// For the client URLs; `None` once the member has joined.
     until_joined: watch::Sender<Option<String>>,
     /// For the metrics URLs; `None` once the member runs, and has its own pages.
@@ -34,7 +35,8 @@ impl Waiting {
         let (until_joined, remedy, mut logging) =
             (channel(), watch::Sender::new(None), JoinSet::new());
         logging.spawn(log(until_joined.subscribe(), remedy.subscribe()));
-        Self { peer_urls, until_joined, until_running: channel(), remedy, _logging: logging }
+        let (began, until_running) = (Instant::now(), channel());
+        Self { peer_urls, began, until_joined, until_running, remedy, _logging: logging }
     }
 
     /// Changes the wait. `None` lets the clients in.
@@ -61,7 +63,7 @@ impl Waiting {
             "/health" | "/readyz" => Some(PATIENCE),
             _ => None,
         };
-        Starting { wait: self.until_joined.subscribe(), patience, page }
+        Starting { wait: self.until_joined.subscribe(), began: self.began, patience, page }
     }
 
     pub(super) fn for_metrics(&self) -> Starting {
