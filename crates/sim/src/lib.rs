@@ -107,6 +107,8 @@ mod network;
 mod parameters;
 mod part;
 mod random;
+#[cfg(feature = "planted")]
+mod rare_bugs;
 mod stop;
 #[cfg(test)]
 mod stories;
@@ -117,5 +119,7 @@ mod world;
 pub use checks::Violation;
 pub use kinds::{FaultKind, FaultKinds};
 pub use part::ConsensusPart;
+#[cfg(feature = "planted")]
+pub use rare_bugs::can_show;
 pub use tally::Tally;
 pub use world::{Failure, Options, Oracles, Report, run};

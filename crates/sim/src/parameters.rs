@@ -294,6 +294,19 @@ const JOURNAL_GROUPS: [(u64, &[FaultKind]); 7] = [
 ];
 
 impl Parameters {
+    /// Each topic has its own stream of numbers, so that a change of one leaves the others alone.
+    pub(crate) fn of_seed(seed: u64, part: ConsensusPart) -> Self {
+        let stream = |topic| Random::new(seed).stream(topic, 0);
+        let drawn = Self::draw(&mut stream("parameters"));
+        if part == ConsensusPart::Journal {
+            return drawn
+                .with_failover(&mut stream("failover"))
+                .with_journal(&mut stream("journal"));
+        }
+        let drawn = drawn.with_upkeep(&mut stream("upkeep")).with_failover(&mut stream("failover"));
+        Self { part, ..drawn.with_starts(&mut stream("starts")) }
+    }
+
     pub(crate) fn draw(random: &mut Random) -> Self {
         let kinds = Self::draw_kinds(random);
         let true_clocks = !kinds.iter().any(|kind| CLOCKS.contains(kind));

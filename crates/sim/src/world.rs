@@ -43,7 +43,6 @@ use crate::member::{Member, described};
 use crate::nemesis::{Ambush, Replacement};
 use crate::network::Network;
 use crate::parameters::Parameters;
-use crate::part::ConsensusPart;
 use crate::random::Random;
 use crate::tally::RunLog;
 use crate::tally::Trace;
@@ -221,16 +220,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
-        let drawn = Parameters::draw(&mut Random::new(seed).stream("parameters", 0));
-        if options.part == ConsensusPart::Journal {
-            let drawn = drawn.with_failover(&mut Random::new(seed).stream("failover", 0));
-            let drawn = drawn.with_journal(&mut Random::new(seed).stream("journal", 0));
-            return Self::of(drawn, seed, options);
-        }
-        let drawn = drawn.with_upkeep(&mut Random::new(seed).stream("upkeep", 0));
-        let drawn = drawn.with_failover(&mut Random::new(seed).stream("failover", 0));
-        let drawn = drawn.with_starts(&mut Random::new(seed).stream("starts", 0));
-        Self::of(Parameters { part: options.part, ..drawn }, seed, options)
+        Self::of(Parameters::of_seed(seed, options.part), seed, options)
     }
 
     /// A world with these parameters.

@@ -18,7 +18,7 @@ const USAGE: &str = "usage:
       far as possible
   sim [--first N] [--runs N | --hours H] [--events N] [--ledger]
       runs many seeds, from N or a random one on; --hours and --ledger add a line to the ledger
-  sim planted
+  sim planted [Bug…]
       tests that the checks find each planted bug (needs the feature planted)
 
 options for one and for many seeds:
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let arguments: Vec<String> = env::args().skip(1).collect();
     if arguments.first().is_some_and(|first| first == "planted") {
-        return planted::run();
+        return planted::run(&arguments[1..]);
     }
     let Some(asked) = parse(&arguments) else {
         eprintln!("{USAGE}");

@@ -9,7 +9,7 @@ use units::planted::PlantedBug;
 
 /// Fails, because this program was built without planted bugs.
 #[cfg(not(feature = "planted"))]
-pub(crate) fn run() -> ExitCode {
+pub(crate) fn run(_names: &[String]) -> ExitCode {
     eprintln!("built without planted bugs: use --features planted, or cargo xtask sim planted");
     ExitCode::from(2)
 }
@@ -28,17 +28,24 @@ pub(crate) fn plant(name: &str) -> Option<()> {
     Some(())
 }
 
-/// Plants each bug, and runs seeds until a check finds it. For bugs that clients can see, this is
-/// repeated with the search for an order as the only check.
+/// Plants each bug, or those that are named, and runs seeds until a check finds it. For bugs that
+/// clients can see, this is repeated with the search for an order as the only check.
 #[cfg(feature = "planted")]
-pub(crate) fn run() -> ExitCode {
-    let (begun, all) = (crate::soak::cpu_time(), PlantedBug::ALL.iter().map(|(bug, _)| *bug));
+pub(crate) fn run(names: &[String]) -> ExitCode {
+    let is_chosen = |bug: &PlantedBug| names.is_empty() || names.contains(&format!("{bug:?}"));
+    let all: Vec<_> = PlantedBug::ALL.iter().map(|(bug, _)| *bug).filter(is_chosen).collect();
+    if all.len() < names.len() {
+        eprintln!("not all of these bugs exist: {}", names.join(" "));
+        return ExitCode::from(2);
+    }
+    let begun = crate::soak::cpu_time();
     println!("{:22} {:>6} {:>8}  violation", "bug", "seeds", "CPU s");
-    let missed = all.filter(|bug| !is_found(*bug, Oracles::Both)).count();
-    println!("{} of {} found", PlantedBug::ALL.len() - missed, PlantedBug::ALL.len());
+    let missed = all.iter().filter(|bug| !is_found(**bug, Oracles::Both)).count();
+    println!("{} of {} found", all.len() - missed, all.len());
     println!("with the search for an order as the only check:");
-    let unseen = SEEN_BY_CLIENTS.iter().filter(|bug| !is_found(**bug, Oracles::OrderAlone)).count();
-    println!("{} of {} found", SEEN_BY_CLIENTS.len() - unseen, SEEN_BY_CLIENTS.len());
+    let seen: Vec<_> = SEEN_BY_CLIENTS.into_iter().filter(is_chosen).collect();
+    let unseen = seen.iter().filter(|bug| !is_found(**bug, Oracles::OrderAlone)).count();
+    println!("{} of {} found", seen.len() - unseen, seen.len());
     if let (Some(begun), Some(end)) = (begun, crate::soak::cpu_time()) {
         println!("all in {:.0} CPU s", end.saturating_sub(begun).as_secs_f64());
     }
@@ -103,14 +110,14 @@ fn look_for(bug: PlantedBug, judge: Oracles) -> Option<Found> {
     PlantedBug::plant(Some(bug));
     let part = if OF_JOURNAL.contains(&bug) { ConsensusPart::Journal } else { ConsensusPart::Raft };
     let mut found = None;
-    for seed in 1..=SEEDS_MAX {
+    for (runs, seed) in (1..=SEEDS_MAX).zip((1..).filter(|seed| sim::can_show(bug, *seed, part))) {
         let failure = sim::run(seed, &Options { part, judge, ..Options::of(crate::EVENTS) });
         // If the search is tested alone, violations that other checks find do not count.
         let counts = |it: &Violation| judge == Oracles::Both || it.is_of_order();
         let failure = failure.err().filter(|failure| counts(&failure.violation));
         let cpu = crate::soak::cpu_time()?.saturating_sub(begun);
         if let Some(failure) = failure {
-            found = Some(Found { seeds: seed, cpu, words: failure.violation.to_string() });
+            found = Some(Found { seeds: runs, cpu, words: failure.violation.to_string() });
         }
         if found.is_some() {
             break;

@@ -1,0 +1,28 @@
+//! The faults that some planted bugs need. The search for such a bug skips seeds without them.
+
+use units::planted::PlantedBug;
+
+use crate::kinds::FaultKind;
+use crate::parameters::Parameters;
+use crate::part::ConsensusPart;
+
+/// Whether the run of this seed has the faults with which the bug can have an effect.
+#[must_use]
+pub fn can_show(bug: PlantedBug, seed: u64, part: ConsensusPart) -> bool {
+    let parameters = Parameters::of_seed(seed, part);
+    let (has, starts) = (|kind| parameters.kinds.contains(&kind), parameters.starts);
+    match bug {
+        PlantedBug::AdditionUnchecked => has(FaultKind::AddMember) && starts.is_strict,
+        PlantedBug::DowngradeEndsEarly => has(FaultKind::Downgrade),
+        PlantedBug::EmptiedMemberJoins => {
+            has(FaultKind::LoseDirectory) && starts.wrong_flag_permille > 0
+        }
+        PlantedBug::FoundingNotCompleted => starts.crash_permille > 0,
+        PlantedBug::StalledLeaderRenews => {
+            parameters.failover.renews_at_leader && parameters.has_true_clocks()
+        }
+        PlantedBug::StrangerTrusted => has(FaultKind::LoseDirectory),
+        PlantedBug::VoteLostByFounding => starts.wrong_flag_permille > 0,
+        _ => true,
+    }
+}
