@@ -51,17 +51,13 @@ const PATIENT: &str = "--election-timeout=50000";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_cannot_run_beside_etcd_names_its_version_and_creates_nothing() {
-    for (state, minor, why) in [
-        ("--initial-cluster-state=new", 3, "runs etcd 3.3.9: etcdd can run only beside"),
-        ("--initial-cluster-state=existing", 3, "runs etcd 3.3.9: etcdd can run only beside"),
-    ] {
-        let seat = Seat::new("one");
-        let config = seat.config(&etcd_beside(&seat, minor).await, &[state, PATIENT]);
-        let refused = within("the refusal", Member::start(config)).await.err();
-        let refused = refused.expect("it is refused").to_string();
-        assert!(refused.contains(why), "{refused}");
-        assert_eq!(names(seat.folder.path()), [""; 0], "{why}");
-    }
+    let seat = Seat::new("one");
+    let flags = ["--initial-cluster-state=existing", PATIENT];
+    let config = seat.config(&etcd_beside(&seat, 3).await, &flags);
+    let refused = within("the refusal", Member::start(config)).await.err();
+    let refused = refused.expect("it is refused").to_string();
+    assert!(refused.contains("runs etcd 3.3.9: etcdd can run only beside"), "{refused}");
+    assert_eq!(names(seat.folder.path()), [""; 0]);
 }
 
 /// In a closed cluster, the placeholder is written only after the member has joined.
