@@ -3,31 +3,34 @@
 
 use super::{Complaint, source::Source, workspace::Workspace};
 
-/// The names by which code asks.
-const QUESTIONS: [&str; 2] = ["has_journal", "open_version"];
+/// The calls by which code asks.
+const QUESTIONS: [&[&str]; 5] = [
+    &[".", "has_journal", "("],
+    &[".", "open_version", "("],
+    &["Published", "::", "open_version"],
+    &["journal", ".", "is_some"],
+    &["journal", ".", "is_none"],
+];
 
 /// The crates of a running member.
 const CHECKED: [&str; 3] = ["crates/core/", "crates/machine/", "crates/server/"];
 
-/// The files and folders that may ask, with their reasons.
+/// The files that may ask, with their reasons. `state` stores the answer, and does not ask.
 const ASKING: &[(&str, &str)] = &[
-    ("crates/core/lifecycle/src/", "decides how a member starts"),
+    ("crates/core/lifecycle/src/facts.rs", "gives the life cycle its events"),
     ("crates/core/node/src/policy.rs", "chooses the node's policy"),
-    ("crates/core/state/src/", "stores whether the cluster is open, and applies etcd's rules"),
-    ("crates/core/upkeep/src/", "opens and closes clusters"),
-    ("crates/machine/etcd/src/", "reports changes of that state"),
+    ("crates/core/upkeep/src/migration.rs", "opens and closes clusters"),
+    ("crates/core/upkeep/src/policy.rs", "chooses the upkeep's policy"),
+    ("crates/machine/etcd/src/apply.rs", "keeps the state of a snapshot for etcd"),
+    ("crates/machine/etcd/src/reported.rs", "reports changes of the answer"),
     ("crates/machine/replica/src/member.rs", "refuses a journal"),
     ("crates/server/api/src/policy.rs", "chooses the API's policy"),
-    ("crates/server/datadir/src/copy.rs", "reads etcd's directories"),
-    ("crates/server/datadir/src/etcd/", "converts directories"),
-    ("crates/server/host/src/disks/from_etcd.rs", "installs etcd's snapshots"),
+    ("crates/server/datadir/src/etcd/leave.rs", "converts a directory for etcd"),
+    ("crates/server/datadir/src/etcd/snap.rs", "writes the version into etcd's files"),
     ("crates/server/host/src/handle.rs", "offers the question to programs"),
     ("crates/server/host/src/log_lines.rs", "logs openings"),
-    ("crates/server/host/src/peers.rs", "tells the transport"),
-    ("crates/server/host/src/requests.rs", "encodes proposals for etcd"),
-    ("crates/server/host/src/requests/v2_expiry.rs", "expires the v2 keys that etcd writes"),
-    ("crates/server/host/src/start.rs", "joins the parts"),
-    ("crates/server/host/src/threads/effects.rs", "sends snapshots to etcd"),
+    ("crates/server/host/src/policy.rs", "chooses the host's policies"),
+    ("crates/server/host/src/start.rs", "checks that the parts fit each other"),
     ("crates/server/member/src/plan.rs", "reads the flags"),
 ];
 
@@ -36,14 +39,14 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
         workspace.sources.iter().filter_map(|one| Some((&*one.path, question(one)?))).collect();
     let unlisted = asking
         .iter()
-        .filter(|(path, _)| !ASKING.iter().any(|(allowed, _)| path.starts_with(allowed)))
+        .filter(|(path, _)| !ASKING.iter().any(|(allowed, _)| path == allowed))
         .map(|(path, line)| {
             let what = "asks for the kind of cluster: use a policy, see tidy/policies.rs";
             Complaint::new(format!("{path}:{line}"), what.to_owned())
         });
     let stale = ASKING
         .iter()
-        .filter(|(allowed, _)| !asking.iter().any(|(path, _)| path.starts_with(allowed)))
+        .filter(|(allowed, _)| !asking.iter().any(|(path, _)| path == allowed))
         .map(|(path, _)| Complaint::new(*path, "remove it from tidy/policies.rs".to_owned()));
     unlisted.chain(stale).collect()
 }
@@ -51,7 +54,7 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
 /// A line in which the product's code asks.
 fn question(source: &Source) -> Option<usize> {
     let is_checked = CHECKED.iter().any(|folder| source.path.starts_with(folder));
-    let asks = |name| source.find(&[name]).find(|line| !source.is_test(*line));
+    let asks = |words| source.find(words).find(|line| !source.is_test(*line));
     QUESTIONS.into_iter().filter(|_| is_checked).find_map(asks)
 }
 

@@ -3,6 +3,6 @@
 
 pub(crate) mod entry;
 pub(crate) mod etcd_v2;
-pub(crate) mod kinds;
 pub(crate) mod operation;
 pub(crate) mod undecoded;
+pub(crate) mod users;

@@ -11,6 +11,7 @@ pub use proto::describe::{range, txn};
 
 use crate::Command;
 use crate::codec::operation::{ClusterTransition, Operation};
+use crate::codec::users::{UserChange, UserQuery};
 
 /// Describes a command.
 #[must_use]
@@ -21,7 +22,7 @@ pub fn command(command: &Command) -> String {
             format!("alarm:{{memberID:{}}}", request.member_id)
         }
         Operation::ChangeLimits(change) => format!("change_limits:{{size:{}}}", change.len()),
-        Operation::ChangeUsers | Operation::ReadUsers | Operation::Unknown => users(command),
+        Operation::ChangeUsers(change) => user_change(change),
         Operation::Checkpoint(request) => {
             format!("lease_checkpoint:{{checkpoints:{}}}", request.checkpoints.len())
         }
@@ -30,8 +31,10 @@ pub fn command(command: &Command) -> String {
         Operation::Grant(request) => {
             format!("lease_grant:<ttl:{}-second id:{:016x}>", request.ttl, request.id)
         }
+        Operation::LogIn(user) => format!("authenticate:{{name:{:?}}}", user.name),
         Operation::Put(request) => format!("put:<{}>", put(request)),
         Operation::Range(request) => format!("range:{{{}}}", range(request)),
+        Operation::ReadUsers(query) => user_query(query),
         Operation::Revoke(request) => format!("lease_revoke:<id:{:016x}>", request.id),
         Operation::SetAttributes(request) => {
             format!("cluster_member_attr_set:{{member_ID:{}}}", request.member_id)
@@ -48,52 +51,40 @@ pub fn command(command: &Command) -> String {
             format!("migrate_reopen:{{ver:\"{version}\"}}")
         }
         Operation::Txn(request) => format!("txn:<{}>", txn(request)),
+        Operation::Unknown => String::from("unsupported command"),
         Operation::V2(write) => format!("v2:{{size:{}}}", write.bytes()),
     };
     cut(format!("header:<ID:{id}> {what}"))
 }
 
-/// Describes a command about users or roles, without passwords and tokens.
-fn users(command: &Command) -> String {
-    let (what, name) = if command.auth_enable.is_some() {
-        return String::from("auth_enable:{}");
-    } else if command.auth_disable.is_some() {
-        return String::from("auth_disable:{}");
-    } else if command.auth_status.is_some() {
-        return String::from("auth_status:{}");
-    } else if command.auth_user_list.is_some() {
-        return String::from("auth_user_list:{}");
-    } else if command.auth_role_list.is_some() {
-        return String::from("auth_role_list:{}");
-    } else if let Some(request) = &command.auth_user_get {
-        ("auth_user_get", &request.name)
-    } else if let Some(request) = &command.auth_role_get {
-        return format!("auth_role_get:{{role:{:?}}}", request.role);
-    } else if let Some(request) = &command.authenticate {
-        ("authenticate", &request.name)
-    } else if let Some(request) = &command.auth_user_add {
-        ("auth_user_add", &request.name)
-    } else if let Some(request) = &command.auth_user_delete {
-        ("auth_user_delete", &request.name)
-    } else if let Some(request) = &command.auth_user_change_password {
-        ("auth_user_change_password", &request.name)
-    } else if let Some(request) = &command.auth_user_grant_role {
-        return format!("auth_user_grant_role:{{user:{:?} role:{:?}}}", request.user, request.role);
-    } else if let Some(request) = &command.auth_user_revoke_role {
-        return format!(
-            "auth_user_revoke_role:{{name:{:?} role:{:?}}}",
-            request.name, request.role
-        );
-    } else if let Some(request) = &command.auth_role_add {
-        ("auth_role_add", &request.name)
-    } else if let Some(request) = &command.auth_role_delete {
-        return format!("auth_role_delete:{{role:{:?}}}", request.role);
-    } else if let Some(request) = &command.auth_role_grant_permission {
-        ("auth_role_grant_permission", &request.name)
-    } else if let Some(request) = &command.auth_role_revoke_permission {
-        return format!("auth_role_revoke_permission:{{role:{:?}}}", request.role);
-    } else {
-        return String::from("unsupported command");
+/// Describes a change of users or roles, without passwords.
+fn user_change(change: UserChange<'_>) -> String {
+    let (what, field, name) = match change {
+        UserChange::AddRole(role) => ("role_add", "name", &role.name),
+        UserChange::AddUser(user) => ("user_add", "name", &user.name),
+        UserChange::ChangePassword(user) => ("user_change_password", "name", &user.name),
+        UserChange::DeleteRole(request) => ("role_delete", "role", &request.role),
+        UserChange::DeleteUser(user) => ("user_delete", "name", &user.name),
+        UserChange::Disable => return String::from("auth_disable:{}"),
+        UserChange::Enable => return String::from("auth_enable:{}"),
+        UserChange::GrantPermission(role) => ("role_grant_permission", "name", &role.name),
+        UserChange::GrantRole(grant) => {
+            return format!("auth_user_grant_role:{{user:{:?} role:{:?}}}", grant.user, grant.role);
+        }
+        UserChange::RevokePermission(request) => ("role_revoke_permission", "role", &request.role),
+        UserChange::RevokeRole(user) => {
+            return format!("auth_user_revoke_role:{{name:{:?} role:{:?}}}", user.name, user.role);
+        }
     };
-    format!("{what}:{{name:{name:?}}}")
+    format!("auth_{what}:{{{field}:{name:?}}}")
+}
+
+fn user_query(query: UserQuery<'_>) -> String {
+    match query {
+        UserQuery::Role(role) => format!("auth_role_get:{{role:{role:?}}}"),
+        UserQuery::Roles => String::from("auth_role_list:{}"),
+        UserQuery::Status => String::from("auth_status:{}"),
+        UserQuery::User(name) => format!("auth_user_get:{{name:{name:?}}}"),
+        UserQuery::Users => String::from("auth_user_list:{}"),
+    }
 }

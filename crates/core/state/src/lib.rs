@@ -73,7 +73,8 @@ pub use apply::tally::{CommandKind, Tally};
 pub use apply::txn::{is_read_only, is_serializable};
 pub use backend::Fault;
 pub use codec::entry::{decode, encode, needed_by};
-pub use codec::operation::change_limits;
+pub use codec::operation::{MembersDigest, Operation, V2Write, change_limits};
+pub use codec::users::{UserChange, UserQuery};
 pub use compat::Outcome;
 pub use config::Config;
 pub use export::{Export, TABLES};
@@ -94,7 +95,7 @@ pub use refusal::Refusal;
 pub use retention::Retention;
 pub use verdict::{Completion, Verdict};
 
-/// A command, as a log entry holds it.
+/// A command, as a log entry holds it. [`Operation::of`] says what it means.
 pub use proto::etcdserverpb::InternalRaftRequest as Command;
 
 // Re-exported because the machine's methods and the published state use them.

@@ -16,7 +16,7 @@ use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestO
 use units::{Index, LeaseId, planted};
 
 use crate::Command;
-use crate::codec::kinds::is_for_root;
+use crate::codec::operation::Operation;
 use crate::level::{Level, Version};
 use crate::published::Published;
 use crate::refusal::Refusal;
@@ -207,22 +207,20 @@ impl<'a> Check<'a> {
     }
 
     fn command(&self, command: &Command) -> Result<(), End> {
-        if let Some(request) = &command.put {
-            self.put(request)
-        } else if let Some(request) = &command.txn {
-            self.txn(request)
-        } else if let Some(request) = &command.delete_range {
-            self.keys(Access::Write, &request.key, &request.range_end)?;
-            self.deleted(request)
-        } else if let Some(request) = &command.range {
-            self.keys(Access::Read, &request.key, &request.range_end)
-        } else if let Some(request) = &command.lease_revoke {
-            self.lease(Access::Write, LeaseId(request.id))
-        } else if is_for_root(command) {
-            Ok(self.auth.check_root(self.caller.user)?)
-        } else {
+        match Operation::of(command) {
+            Operation::Put(request) => self.put(request),
+            Operation::Txn(request) => self.txn(request),
+            Operation::DeleteRange(request) => {
+                self.keys(Access::Write, &request.key, &request.range_end)?;
+                self.deleted(request)
+            }
+            Operation::Range(request) => self.keys(Access::Read, &request.key, &request.range_end),
+            Operation::Revoke(request) => self.lease(Access::Write, LeaseId(request.id)),
+            Operation::ChangeLimits(_) | Operation::ChangeUsers(_) => {
+                Ok(self.auth.check_root(self.caller.user)?)
+            }
             // The member that received the request has checked it, or the command is a member's.
-            Ok(())
+            _ => Ok(()),
         }
     }
 

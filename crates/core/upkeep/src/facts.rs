@@ -14,6 +14,7 @@ use units::{NodeId, Term, Time};
 use crate::config::{Config, Introduction};
 use crate::digest::accounts_digest;
 use crate::io::Io;
+use crate::policy::Policy;
 
 /// What the events have told the machines.
 pub(crate) struct Facts {
@@ -34,7 +35,7 @@ pub(crate) struct Facts {
     /// Whether this member is being repaired.
     pub(crate) is_in_repair: bool,
     /// Whether members register themselves and expire, because the cluster has a journal.
-    pub(crate) has_journal: bool,
+    pub(crate) members_register: bool,
     /// In an open cluster, the digest of the users and roles in that state.
     pub(crate) accounts: Option<u32>,
     pub(crate) introduction: Introduction,
@@ -44,16 +45,17 @@ impl Facts {
     /// Takes a reported state, and reads what needs its view.
     pub(crate) fn learn(&mut self, state: &Published) {
         if !Arc::ptr_eq(&self.state.auth, &state.auth) || self.accounts.is_none() {
-            self.accounts = state.open_version().map(|_| accounts_digest(&state.auth));
+            self.accounts =
+                Policy::of(state).compares_with_etcd.then(|| accounts_digest(&state.auth));
         }
         self.state = state.closed();
-        self.has_keys = !self.is_open() || has_keys(state);
+        self.has_keys = !self.policy().compares_with_etcd || has_keys(state);
         self.connected.retain(|id, _| !state.members.removed.contains(id));
     }
 
     /// Whether this member has yet to add itself to the members. It can lead before that.
     pub(crate) fn is_unregistered(&self) -> bool {
-        self.has_journal && !self.state.members.current.contains_key(&self.config.node)
+        self.members_register && !self.state.members.current.contains_key(&self.config.node)
     }
 
     /// Whether the alarm CORRUPT names this member.
@@ -61,9 +63,8 @@ impl Facts {
         self.state.alarms.of(AlarmType::Corrupt).iter().any(|alarm| alarm.member_id == id.0)
     }
 
-    /// Whether etcd may be part of the cluster.
-    pub(crate) fn is_open(&self) -> bool {
-        self.state.open_version().is_some()
+    pub(crate) fn policy(&self) -> Policy {
+        Policy::of(&self.state)
     }
 
     /// Whether this member's data must not be used.

@@ -56,6 +56,7 @@ mod io;
 mod machine;
 mod mark;
 mod migration;
+mod policy;
 mod promotion;
 pub mod question;
 mod repair;

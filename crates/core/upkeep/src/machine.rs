@@ -6,7 +6,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::mem;
 
-use state::{CommonVersion, Level, Published};
+use state::Published;
 use units::{Index, Time};
 
 use crate::beside::{Comparisons, Following, Resignation};
@@ -20,6 +20,7 @@ use crate::facts::{Facts, Pause};
 use crate::io::Io;
 use crate::mark::Mark;
 use crate::migration::{Migration, standing};
+use crate::policy::Policy;
 use crate::promotion::Promotion;
 use crate::question::{Answer, Question, RepairAction, RepairStep, Roster};
 use crate::repair::{KeptStates, OnlineRepair, RepairRequests};
@@ -83,8 +84,10 @@ impl Upkeep {
                 connected: BTreeMap::new(),
                 replacements: 0,
                 is_in_repair: false,
-                has_journal: false,
-                accounts: state.open_version().map(|_| accounts_digest(&state.auth)),
+                members_register: false,
+                accounts: Policy::of(state)
+                    .compares_with_etcd
+                    .then(|| accounts_digest(&state.auth)),
                 introduction: Introduction::default(),
             },
             publication: Publication::Waiting(now),
@@ -114,7 +117,7 @@ impl Upkeep {
     /// The same upkeep, for a member that registers itself in a cluster with a journal.
     #[must_use]
     pub fn with_journal(mut self) -> Self {
-        self.facts.has_journal = true;
+        self.facts.members_register = true;
         self
     }
 
@@ -157,7 +160,7 @@ impl Upkeep {
             Event::Migrate { id, transition } => {
                 self.migration.request(&mut self.io, id, transition);
             }
-            Event::Repair(member) if self.facts.is_open() => {
+            Event::Repair(member) if !self.facts.policy().repairs => {
                 let outcome = Err(RepairError::OpenCluster);
                 self.io.effects.push_back(Effect::RepairEnded { member, outcome });
             }
@@ -270,9 +273,7 @@ impl Upkeep {
     }
 
     fn answer(&mut self, question: Question) -> Reply {
-        // No leader may raise the version or the level of an open cluster.
-        let open = |version| CommonVersion { version, level: Level::FIRST };
-        let supported = self.facts.state.open_version().map_or(self.facts.config.supported, open);
+        let supported = self.facts.policy().pinned.unwrap_or(self.facts.config.supported);
         let answer = match question {
             Question::Version(()) => Some(Answer::Version(supported.version.to_string())),
             Question::Level(()) => Some(Answer::Level(supported.level.0.into())),
@@ -310,7 +311,7 @@ impl Upkeep {
         let (io, facts, kept) = (&mut self.io, &self.facts, &mut self.kept_states);
         Some(match action {
             RepairAction::Begin | RepairAction::Roster | RepairAction::Prepare
-                if facts.is_open() =>
+                if !facts.policy().repairs =>
             {
                 Err(RepairError::OpenCluster)
             }

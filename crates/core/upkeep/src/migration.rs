@@ -129,7 +129,8 @@ impl Request {
                     false => has_other_accounts(one, facts.accounts),
                 };
                 let answers = polling.wait(io, members, lags)?;
-                let is_open = facts.is_open() || standings(&answers).any(|one| one.is_open);
+                let is_open = facts.state.open_version().is_some()
+                    || standings(&answers).any(|one| one.is_open);
                 obstacles.extend(members.current.keys().filter_map(|id| {
                     let why = obstacle_in(transition, answers.get(id), facts.accounts)?;
                     Some(format!("{} {why}", facts.called(*id)))
@@ -211,7 +212,7 @@ impl Polling {
 /// This member's answer to [`Question::Standing`].
 pub(crate) fn standing(facts: &Facts) -> MemberStanding {
     MemberStanding {
-        is_open: facts.is_open(),
+        is_open: facts.state.open_version().is_some(),
         level: facts.state.level.0.into(),
         known_level: facts.config.supported.level.0.into(),
         speaks_etcd: facts.config.speaks_etcd,

@@ -129,12 +129,12 @@ fn status(facts: &Facts, levels: &Answers, releases: &Answers) -> StatusResponse
         let known = level(levels, *id);
         row.known_level = known.map_or(0, |level| level.0.into());
         row.release = release(facts, known, releases.get(id));
-        if facts.state.level < own && !facts.is_open() {
+        if facts.state.level < own && facts.policy().pinned.is_none() {
             status.obstacles.extend(obstacle(facts, *id, known));
         }
         status.members.push(row);
     }
-    if facts.is_open() {
+    if facts.policy().pinned.is_some() {
         let open = "the cluster is open for etcd: `etcdctl migrate finish` raises its level";
         status.obstacles.push(open.into());
     } else if facts.state.cluster_version.is_none() {
@@ -153,7 +153,7 @@ fn release(
     match answer {
         Some(Ok(Answer::Release(release))) => release.clone(),
         // In an open cluster, the level does not tell the program.
-        Some(answer) if is_unknown(answer) && !facts.is_open() => {
+        Some(answer) if is_unknown(answer) && facts.policy().has_only_etcdd => {
             let unnamed = UNNAMED.iter().find(|(level, _)| Some(*level) == known);
             unnamed.map_or("unknown", |(_, release)| release).to_string()
         }

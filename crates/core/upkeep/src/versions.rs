@@ -159,8 +159,9 @@ impl Agreement {
         self.phase = match &mut self.phase {
             AgreementPhase::Following => {
                 // A leader that is not ready may not have applied the present version and level.
-                let term =
-                    facts.leading.filter(|_| !facts.is_open() && !facts.is_unregistered())?;
+                let term = facts
+                    .leading
+                    .filter(|_| facts.policy().pinned.is_none() && !facts.is_unregistered())?;
                 self.asked = facts.members().collect();
                 let is_new = mem::replace(&mut self.term, term) != term;
                 self.pause = if is_new { RETRY_AFTER } else { ASK_EVERY.min(self.pause * 2) };
@@ -205,7 +206,7 @@ impl Agreement {
             }
             AgreementPhase::Pausing(until) => {
                 // A member that has expired may have been the only one that did not answer.
-                let has_expired = facts.has_journal
+                let has_expired = facts.members_register
                     && self.asked.iter().any(|id| facts.state.members.removed.contains(id));
                 if facts.leading == Some(self.term) && !has_expired {
                     io.wait_until(*until)?;
@@ -243,7 +244,7 @@ pub(crate) enum Downgrade {
 
 impl Downgrade {
     pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
-        let target = facts.state.downgrade.filter(|_| !facts.is_open());
+        let target = facts.state.downgrade.filter(|_| facts.policy().pinned.is_none());
         let is_target = |version: Version| Some(version.without_patch()) == target;
         let next = match self {
             Self::Pausing(pause) => {

@@ -11,7 +11,8 @@ use proto::upgradepb::StatusResponse;
 use raftlog::Identity;
 use state::open::ClusterTransition;
 use state::{
-    Command, Fault, MemberChange, Members, Outcome, Published, TimeToLive, Verdict, Version,
+    Command, Fault, MemberChange, Members, Operation, Outcome, Published, TimeToLive, Verdict,
+    Version,
 };
 use tokio::sync::watch;
 use units::{LeaseId, NodeId, Revision};
@@ -189,7 +190,8 @@ impl Handle {
     ///
     /// When the request is refused, or when its outcome is unknown.
     pub fn execute(&self, command: Command) -> impl Future<Output = Result<Verdict, Error>> + Send {
-        let is_urgent = command.lease_revoke.is_some() && self.config().urgent_revocations;
+        let is_urgent = matches!(Operation::of(&command), Operation::Revoke(_))
+            && self.config().urgent_revocations;
         let urgency = if is_urgent { Urgency::Urgent } else { Urgency::Ordinary };
         self.0.requests.propose(command, urgency, Proposer::AnyLeader)
     }

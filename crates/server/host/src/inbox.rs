@@ -219,7 +219,7 @@ impl Recipients {
         let Ok((message, _)) = frame::decode(from, self.node, frame) else { return true };
         let Body::Propose { entries } = message.body else { return true };
         let mut commands = entries.into_iter().filter(|(kind, _)| *kind == EntryKind::Normal);
-        if self.peers.is_open() {
+        if self.peers.checks_proposals() {
             let published = self.latest.published();
             return commands.all(|(_, data)| published.admits_proposal(&data));
         }

@@ -19,6 +19,7 @@ use units::{NodeId, Term};
 
 use self::history::History;
 pub(crate) use self::journal_health::{JournalAccess, JournalHealth};
+use crate::policy::{ClusterPolicy, ConsensusPolicy};
 
 /// The current leader, as far as this member knows.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +46,7 @@ impl LeaderStatus {
 /// changes.
 pub(crate) struct Latest {
     pub(crate) identity: Identity,
+    pub(crate) policy: ConsensusPolicy,
     leading: watch::Sender<LeaderStatus>,
     published: watch::Sender<Arc<Published>>,
     /// Whether that state is out of service. Each call reads this.
@@ -72,6 +74,7 @@ impl Latest {
         let (leading, published) = (watch::Sender::new(leading), watch::Sender::new(published));
         Self {
             identity,
+            policy: ConsensusPolicy::of(journal.as_ref()),
             leading,
             published,
             is_out_of_service,
@@ -94,6 +97,10 @@ impl Latest {
     /// Reads a field of that state under a lock.
     pub(crate) fn peek<T>(&self, field: impl FnOnce(&Arc<Published>) -> T) -> T {
         field(&self.published.borrow())
+    }
+
+    pub(crate) fn cluster_policy(&self) -> ClusterPolicy {
+        self.peek(|state| ClusterPolicy::of(state))
     }
 
     /// Whether the data of this member must not be served.

@@ -71,6 +71,7 @@ mod log_lines;
 mod metrics_page;
 mod monitoring;
 mod peers;
+mod policy;
 mod queues;
 mod requests;
 mod rescue;

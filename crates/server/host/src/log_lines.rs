@@ -14,7 +14,7 @@ use node::Marker;
 use proto::ETCD_VERSION;
 use proto::etcdserverpb::{AlarmMember, AlarmType};
 use state::open::Doubt;
-use state::{Alarms, Applied, Level, Published, Refusal, Version, describe};
+use state::{Alarms, Applied, Level, Operation, Published, Refusal, Version, describe};
 use tracing::{error, info, warn};
 use transport::PeerProgram;
 use units::{Entry, EntryKind, NodeId};
@@ -129,7 +129,7 @@ pub(crate) fn space(applied: &Applied, quota_bytes: Option<u64>) {
     if let Some(revision) = applied.compacted {
         info!("revision" = revision.0, "compact tree index");
     }
-    if applied.proposals.iter().any(|command| command.alarm.is_some()) {
+    if applied.proposals.iter().any(|one| matches!(Operation::of(one), Operation::Alarm(_))) {
         warn!(
             "quota-size-bytes" = quota_bytes,
             "quota-size" = quota_bytes.map(format_size),

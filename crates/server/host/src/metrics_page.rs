@@ -139,8 +139,8 @@ impl MetricsPage {
     fn show_peers(&self, page: &mut Page, published: &Published) {
         let Some(transport) = self.peers.transport() else { return };
         let own = self.latest.identity.node.to_string();
-        // With a journal, each start of a member would add a series for ever.
-        for id in published.members.removed.iter().filter(|_| self.latest.journal.is_none()) {
+        for id in published.members.removed.iter().filter(|_| !self.latest.policy.members_register)
+        {
             let id = id.to_string();
             let labels = [("Local", &*own), ("Remote", &*id)];
             page.add("etcd_network_known_peers", &labels, false);

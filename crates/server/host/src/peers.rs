@@ -22,6 +22,7 @@ use transport::{CallError, Peer, Source, Standing, Transport};
 use units::{Index, NodeId};
 
 use crate::latest::Latest;
+use crate::policy::ClusterPolicy;
 
 /// How often the connections of a transport are compared that does not report their changes.
 const COMPARE_EVERY: Duration = Duration::from_millis(20);
@@ -42,7 +43,7 @@ pub(crate) struct Peers {
     /// How many frames of peers were rejected before they reached the node.
     frames_rejected: AtomicU64,
     /// Whether the cluster is open for etcd, for threads that must not wait for a lock.
-    is_open: AtomicBool,
+    checks_proposals: AtomicBool,
 }
 
 /// The content of a snapshot that is being sent; `None` once the member has stopped.
@@ -78,7 +79,7 @@ impl Peers {
             calls: Waiters::new(),
             snapshots: Mutex::default(),
             frames_rejected: AtomicU64::new(0),
-            is_open: AtomicBool::new(false),
+            checks_proposals: AtomicBool::new(false),
         }
     }
 
@@ -107,8 +108,8 @@ impl Peers {
     }
 
     /// Whether the cluster is open for etcd.
-    pub(crate) fn is_open(&self) -> bool {
-        self.is_open.load(Ordering::Relaxed)
+    pub(crate) fn checks_proposals(&self) -> bool {
+        self.checks_proposals.load(Ordering::Relaxed)
     }
 
     /// Tells the transport if the standing has changed, or if members were added, moved or removed.
@@ -205,7 +206,7 @@ impl Peers {
 
     fn set_standing(&self, routes: &mut Routes, standing: Standing) {
         routes.standing = standing;
-        self.is_open.store(standing.open_at.is_some(), Ordering::Relaxed);
+        self.checks_proposals.store(standing.open_at.is_some(), Ordering::Relaxed);
         if let Some(transport) = &routes.transport {
             transport.set_standing(standing);
         }
@@ -244,8 +245,9 @@ impl Routes {
 /// What a state says about the programs that peers may run.
 fn standing(published: &Published) -> Standing {
     let mut standing = Standing::default();
-    standing.open_at =
-        published.open_version().map(|Version { major, minor, patch }| [major, minor, patch]);
+    standing.open_at = ClusterPolicy::of(published)
+        .admitted_etcd
+        .map(|Version { major, minor, patch }| [major, minor, patch]);
     standing.level = published.level.0;
     standing.can_reopen = published.level >= Level::MIGRATION;
     standing.floor = published.floor().map_or(Index(0), |floor| floor.index);

@@ -124,12 +124,12 @@ impl Requests {
     /// Decides whether a command may be proposed while the cluster's level is low. An open cluster
     /// has the lowest level, so all its commands pass here.
     async fn admit(&self, command: &Command) -> Result<(), Error> {
-        let is_open = || self.latest.peek(|state| state.open_version().is_some());
-        if !is_open() {
+        let needs_check = || self.latest.cluster_policy().checks_proposals;
+        if !needs_check() {
             self.reach_level(command).await?;
         }
         // The cluster may have been opened during the wait.
-        if !is_open() {
+        if !needs_check() {
             return Ok(());
         }
         let linearize = self.linearize(self.config.request_timeout);
@@ -337,8 +337,7 @@ impl Requests {
         // As in etcd, a connection that is younger than the request counts as lost.
         let connected = match leader {
             None => true,
-            // A leader with a journal needs no other member.
-            Some(_) if self.latest.leads() && self.latest.journal.is_some() => true,
+            Some(_) if self.latest.leads() && !self.latest.policy.needs_quorum => true,
             Some(leader) if leader == self.latest.identity.node => {
                 let voters = &self.latest.published().conf_state.voters;
                 self.peers.connected(voters, began.elapsed()) > voters.len() / 2

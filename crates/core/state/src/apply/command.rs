@@ -67,7 +67,7 @@ impl Work<'_> {
         if let Operation::V2(write) = operation {
             return self.apply_v2(command, write);
         }
-        if let Err(refusal) = gate(&self.alarms, command) {
+        if let Err(refusal) = gate(&self.alarms, operation) {
             return Ok(Err(refusal));
         }
         if let Operation::ChangeLimits(change) = operation {
@@ -117,7 +117,8 @@ impl Work<'_> {
                 self.answering.range(&self.group.reader(), request)?.map(Verdict::Range)
             }
             Operation::Alarm(request) => self.alarm(request),
-            Operation::ChangeUsers => self.manage(command),
+            Operation::ChangeUsers(change) => self.manage(command, change),
+            Operation::LogIn(request) => self.log_in(request).map(Verdict::Authenticate),
             Operation::Checkpoint(request) => {
                 self.checkpoint(command.id, request);
                 Ok(Verdict::Done)
@@ -148,7 +149,7 @@ impl Work<'_> {
                 self.apply_transition(command, transition, members)?
             }
             // These have no effect in etcd either.
-            Operation::ReadUsers | Operation::TestDowngrade(_) => Ok(Verdict::Done),
+            Operation::ReadUsers(_) | Operation::TestDowngrade(_) => Ok(Verdict::Done),
             // The first two have checks of their own, so `chain` does not pass them on.
             Operation::ChangeLimits(_) | Operation::V2(_) | Operation::Unknown => {
                 Err(Refusal::Unsupported)
@@ -258,26 +259,34 @@ fn has_succeeded(result: &Result<Verdict, Refusal>) -> bool {
 }
 
 /// Checks whether an alarm forbids the command.
-pub(crate) fn gate(alarms: &Alarms, command: &Command) -> Result<(), Refusal> {
-    let touches_keys = command.range.is_some()
-        || command.put.is_some()
-        || command.delete_range.is_some()
-        || command.txn.is_some()
-        || command.compaction.is_some()
-        || command.lease_grant.is_some()
-        || command.lease_revoke.is_some();
+pub(crate) fn gate(alarms: &Alarms, operation: Operation<'_>) -> Result<(), Refusal> {
+    use Operation::{ChangeLimits, Compact, DeleteRange, Grant, Put, Range, Revoke, Txn, V2};
+    let touches_keys = matches!(
+        operation,
+        ChangeLimits(_)
+            | Compact(_)
+            | DeleteRange(_)
+            | Grant(_)
+            | Put(_)
+            | Range(_)
+            | Revoke(_)
+            | Txn(_)
+            | V2(_)
+    );
     if touches_keys && alarms.any(AlarmType::Corrupt) {
         return Err(Refusal::Corrupt);
     }
-    if takes_space(command) && alarms.any(AlarmType::Nospace) {
+    if alarms.any(AlarmType::Nospace) && takes_space(operation) {
         return Err(Refusal::NoSpace);
     }
     Ok(())
 }
 
 /// Whether the alarm NOSPACE forbids the command.
-pub(crate) fn takes_space(command: &Command) -> bool {
-    command.put.is_some()
-        || command.txn.as_ref().is_some_and(|txn| txn_cost(txn) > 0)
-        || command.lease_grant.is_some()
+pub(crate) fn takes_space(operation: Operation<'_>) -> bool {
+    match operation {
+        Operation::Grant(_) | Operation::Put(_) => true,
+        Operation::Txn(txn) => txn_cost(txn) > 0,
+        _ => false,
+    }
 }

@@ -17,6 +17,7 @@ use crate::Command;
 use crate::apply::work::Work;
 use crate::codec::entry::{decode, raised_by};
 use crate::codec::etcd_v2::{V2Effect, V2Request};
+use crate::codec::operation::Operation;
 use crate::codec::undecoded::Undecoded;
 use crate::halt::{Halt, check};
 use crate::published::Published;
@@ -191,7 +192,7 @@ impl Work<'_> {
             _ => return Ok(()),
         };
         check(raised_by(command), self.config.level)?;
-        if let Some(set) = &command.cluster_member_attr_set {
+        if let Operation::SetAttributes(set) = Operation::of(command) {
             let attributes = set.member_attributes.clone().unwrap_or_default();
             apply_attributes(
                 set.member_id,
@@ -251,9 +252,10 @@ pub fn foresee(
 
 /// The key whose head a command most likely reads.
 fn main_key(command: &Command) -> Option<&[u8]> {
-    match &command.put {
-        Some(put) => Some(&put.key),
-        None => Some(&command.txn.as_ref()?.compare.first()?.key),
+    match Operation::of(command) {
+        Operation::Put(put) => Some(&put.key),
+        Operation::Txn(txn) => Some(&txn.compare.first()?.key),
+        _ => None,
     }
 }
 

@@ -20,6 +20,7 @@ use crate::Command;
 use crate::apply::keys::attach;
 use crate::apply::work::Work;
 use crate::codec::entry::needed_by;
+use crate::codec::operation::Operation;
 use crate::level::Level;
 use crate::permit::{self, Rules, Writers};
 use crate::published::Published;
@@ -66,10 +67,10 @@ impl Published {
             return Ok(Err(refusal));
         }
         let mut needed = needed_by(command);
-        if let Some(id) = command.lease_grant.as_ref().map(|grant| LeaseId(grant.id))
-            && !lease_exists(view, id)?
+        if let Operation::Grant(grant) = Operation::of(command)
+            && !lease_exists(view, LeaseId(grant.id))?
         {
-            each_lease_key(view, id, &[], &mut |_| {
+            each_lease_key(view, LeaseId(grant.id), &[], &mut |_| {
                 needed = needed.max(Level::IMPORTED);
                 Step::Stop
             })?;

@@ -13,24 +13,26 @@ use proto::etcdserverpb::{AuthenticateResponse, InternalAuthenticateRequest};
 
 use crate::Command;
 use crate::apply::work::Work;
+use crate::codec::users::UserChange;
 use crate::level::Level;
 use crate::records::users::{AuthCommandReport, TokenChange, store};
 use crate::refusal::Refusal;
 use crate::verdict::Verdict;
 
 impl Work<'_> {
-    /// Runs a command [about users](crate::codec::kinds::is_about_users).
-    pub(crate) fn manage(&mut self, command: &Command) -> Result<Verdict, Refusal> {
-        if let Some(request) = &command.authenticate {
-            return self.log_in(request).map(Verdict::Authenticate);
-        }
-        let former_roles = roles(&self.auth, command);
+    /// Runs a command that makes this change.
+    pub(crate) fn manage(
+        &mut self,
+        command: &Command,
+        wanted: UserChange<'_>,
+    ) -> Result<Verdict, Refusal> {
+        let former_roles = roles(&self.auth, wanted);
         let auth = Arc::make_mut(&mut self.auth);
-        let changes = change(auth, command);
+        let changes = change(auth, wanted);
         self.managed.push(AuthCommandReport {
             command: command.clone(),
             former_roles,
-            roles: roles(auth, command),
+            roles: roles(auth, wanted),
             changed: changes
                 .as_ref()
                 .map(|changes| !changes.is_empty())
@@ -40,13 +42,12 @@ impl Work<'_> {
         if changes.is_empty() {
             return Ok(Verdict::Done);
         }
-        if command.auth_disable.is_some() {
-            self.tokens.push(TokenChange::AllEnded);
-        } else if let Some(request) = &command.auth_user_delete {
-            self.tokens.push(TokenChange::UserEnded(request.name.clone()));
-        } else if let Some(request) = &command.auth_user_change_password {
-            self.tokens.push(TokenChange::UserEnded(request.name.clone()));
-        }
+        self.tokens.extend(match wanted {
+            UserChange::Disable => Some(TokenChange::AllEnded),
+            UserChange::DeleteUser(user) => Some(TokenChange::UserEnded(user.name.clone())),
+            UserChange::ChangePassword(user) => Some(TokenChange::UserEnded(user.name.clone())),
+            _ => None,
+        });
         let tables = self.group.tables_mut();
         changes.into_iter().for_each(|change| store(tables, change));
         Ok(Verdict::Done)
@@ -58,7 +59,7 @@ impl Work<'_> {
     ///
     /// etcd uses the index of the entry before, or that of the entry up to version 3.5.2. So both
     /// tokens are valid at the first level, and the user gets the one that a newer etcd knows.
-    fn log_in(
+    pub(crate) fn log_in(
         &mut self,
         request: &InternalAuthenticateRequest,
     ) -> Result<AuthenticateResponse, Refusal> {
@@ -81,47 +82,39 @@ impl Work<'_> {
 }
 
 /// Changes users or roles. Returns the records to store.
-pub(crate) fn change(auth: &mut Auth, command: &Command) -> Result<Vec<Change>, auth::Refusal> {
-    if command.auth_enable.is_some() {
-        auth.enable()
-    } else if command.auth_disable.is_some() {
-        Ok(auth.disable())
-    } else if let Some(request) = &command.auth_user_add {
-        let options = request.options.unwrap_or_default();
-        auth.add_user(&request.name, options, hash(&request.hashed_password))
-    } else if let Some(request) = &command.auth_user_delete {
-        auth.delete_user(&request.name)
-    } else if let Some(request) = &command.auth_user_change_password {
-        auth.change_password(&request.name, hash(&request.hashed_password))
-    } else if let Some(request) = &command.auth_user_grant_role {
-        auth.grant_role(&request.user, &request.role)
-    } else if let Some(request) = &command.auth_user_revoke_role {
-        auth.revoke_role(&request.name, &request.role)
-    } else if let Some(request) = &command.auth_role_add {
-        auth.add_role(&request.name)
-    } else if let Some(request) = &command.auth_role_delete {
-        auth.delete_role(&request.role)
-    } else if let Some(request) = &command.auth_role_grant_permission {
-        auth.grant_permission(&request.name, request.perm.clone())
-    } else if let Some(request) = &command.auth_role_revoke_permission {
-        auth.revoke_permission(&request.role, &request.key, &request.range_end)
-    } else {
-        unreachable!("the caller has checked that the command is about users")
+pub(crate) fn change(
+    auth: &mut Auth,
+    wanted: UserChange<'_>,
+) -> Result<Vec<Change>, auth::Refusal> {
+    match wanted {
+        UserChange::AddRole(role) => auth.add_role(&role.name),
+        UserChange::AddUser(user) => {
+            auth.add_user(&user.name, user.options.unwrap_or_default(), hash(&user.hashed_password))
+        }
+        UserChange::ChangePassword(user) => {
+            auth.change_password(&user.name, hash(&user.hashed_password))
+        }
+        UserChange::DeleteRole(request) => auth.delete_role(&request.role),
+        UserChange::DeleteUser(user) => auth.delete_user(&user.name),
+        UserChange::Disable => Ok(auth.disable()),
+        UserChange::Enable => auth.enable(),
+        UserChange::GrantPermission(role) => auth.grant_permission(&role.name, role.perm.clone()),
+        UserChange::GrantRole(request) => auth.grant_role(&request.user, &request.role),
+        UserChange::RevokePermission(request) => {
+            auth.revoke_permission(&request.role, &request.key, &request.range_end)
+        }
+        UserChange::RevokeRole(request) => auth.revoke_role(&request.name, &request.role),
     }
 }
 
-/// The roles of the user that the command changes or deletes.
-fn roles(auth: &Auth, command: &Command) -> Vec<String> {
-    let user = if let Some(request) = &command.auth_user_delete {
-        &request.name
-    } else if let Some(request) = &command.auth_user_change_password {
-        &request.name
-    } else if let Some(request) = &command.auth_user_grant_role {
-        &request.user
-    } else if let Some(request) = &command.auth_user_revoke_role {
-        &request.name
-    } else {
-        return Vec::new();
+/// The roles of the user that is changed or deleted.
+fn roles(auth: &Auth, change: UserChange<'_>) -> Vec<String> {
+    let user = match change {
+        UserChange::ChangePassword(request) => &request.name,
+        UserChange::DeleteUser(request) => &request.name,
+        UserChange::GrantRole(request) => &request.user,
+        UserChange::RevokeRole(request) => &request.name,
+        _ => return Vec::new(),
     };
     // Each user can see its own roles.
     auth.roles_of(user, user).unwrap_or_default().to_vec()

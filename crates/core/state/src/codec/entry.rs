@@ -56,7 +56,7 @@ fn puts_long_key(txn: &TxnRequest) -> bool {
 pub(crate) fn known_from(operation: Operation<'_>) -> Level {
     match operation {
         Operation::TestDowngrade(_) => Level(1),
-        Operation::ChangeUsers => Level(2),
+        Operation::ChangeUsers(_) | Operation::LogIn(_) => Level(2),
         Operation::SetDowngrade(_) => Level(3),
         Operation::V2(write) if !write.is_imported() => Level::V2,
         Operation::ChangeLimits(_) => Level::LIMITS,

@@ -18,8 +18,8 @@ use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, DowngradeVersionTestRequest,
-    LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
-    TxnRequest,
+    InternalAuthenticateRequest, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest,
+    PutRequest, RangeRequest, TxnRequest,
 };
 use proto::limits::LimitChange;
 use proto::membershippb::{
@@ -27,7 +27,7 @@ use proto::membershippb::{
 };
 use units::NodeId;
 
-use super::kinds::{is_about_users, reads_users};
+use super::users::{UserChange, UserQuery};
 use crate::Command;
 use crate::level::Version;
 
@@ -40,33 +40,50 @@ const ORIGIN_ID: u64 = b'V' as u64;
 
 /// The meaning of a command.
 #[derive(Clone, Copy)]
-pub(crate) enum Operation<'a> {
+#[non_exhaustive]
+pub enum Operation<'a> {
+    /// Lists, raises or clears alarms.
     Alarm(&'a AlarmRequest),
     /// An encoded [`LimitChange`].
     ChangeLimits(&'a [u8]),
-    /// A login, or a change of users or roles.
-    ChangeUsers,
+    /// Changes users or roles.
+    ChangeUsers(UserChange<'a>),
+    /// Stores the remaining times of leases.
     Checkpoint(&'a LeaseCheckpointRequest),
+    /// Drops history.
     Compact(&'a CompactionRequest),
+    /// Deletes keys.
     DeleteRange(&'a DeleteRangeRequest),
+    /// Grants a lease.
     Grant(&'a LeaseGrantRequest),
+    /// Gives a token to a user whose password was checked.
+    LogIn(&'a InternalAuthenticateRequest),
+    /// Writes a key.
     Put(&'a PutRequest),
+    /// Reads keys.
     Range(&'a RangeRequest),
-    /// A question about users or roles. etcd sends these through the log.
-    ReadUsers,
+    /// Reads users or roles.
+    ReadUsers(UserQuery<'a>),
     /// The version of etcd for which a closed cluster was open. Below the level that stores it, the
     /// command lists alarms.
     RememberOrigin(Version, &'a AlarmRequest),
+    /// Ends a lease, and deletes its keys.
     Revoke(&'a LeaseRevokeRequest),
+    /// Publishes a member's name and client URLs.
     SetAttributes(&'a ClusterMemberAttrSetRequest),
+    /// Begins or ends a downgrade.
     SetDowngrade(&'a DowngradeInfoSetRequest),
+    /// Sets the cluster's version and level.
     SetVersion(&'a ClusterVersionSetRequest),
+    /// Has no effect. etcd's tests of downgrades use it.
     TestDowngrade(&'a DowngradeVersionTestRequest),
     /// A transition, and the members for which it was proposed.
     Transition(ClusterTransition, MembersDigest),
+    /// Runs a transaction.
     Txn(&'a TxnRequest),
     /// The command has no field that this program knows.
     Unknown,
+    /// Writes to the store of the v2 API.
     V2(V2Write<'a>),
 }
 
@@ -81,16 +98,17 @@ pub enum ClusterTransition {
 
 /// A checksum of the ids of all members.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MembersDigest(u32);
+pub struct MembersDigest(u32);
 
 /// A request of the v2 API that is not decoded yet.
 #[derive(Clone, Copy)]
-pub(crate) struct V2Write<'a>(&'a RangeRequest);
+pub struct V2Write<'a>(&'a RangeRequest);
 
 impl<'a> Operation<'a> {
     /// If a command has several fields, the first one in this function decides, on every member.
     #[inline]
-    pub(crate) fn of(command: &'a Command) -> Self {
+    #[must_use]
+    pub fn of(command: &'a Command) -> Self {
         match (&command.range, &command.put, &command.txn) {
             (None, Some(put), _) => Self::Put(put),
             (None, None, Some(txn)) => Self::Txn(txn),
@@ -113,9 +131,10 @@ impl<'a> Operation<'a> {
             .or(alarm.map(Self::Alarm))
             .or(command.cluster_version_set.as_ref().map(Self::SetVersion))
             .or(command.downgrade_info_set.as_ref().map(Self::SetDowngrade))
-            .or_else(|| is_about_users(command).then_some(Self::ChangeUsers))
+            .or(command.authenticate.as_ref().map(Self::LogIn))
+            .or_else(|| UserChange::of(command).map(Self::ChangeUsers))
             .or(command.downgrade_version_test.as_ref().map(Self::TestDowngrade))
-            .or_else(|| reads_users(command).then_some(Self::ReadUsers))
+            .or_else(|| UserQuery::of(command).map(Self::ReadUsers))
             .or(command.cluster_member_attr_set.as_ref().map(Self::SetAttributes))
             .unwrap_or(Self::Unknown)
     }
@@ -146,7 +165,8 @@ impl<'a> Operation<'a> {
 
 impl MembersDigest {
     /// The digest of these ids, which are in ascending order.
-    pub(crate) fn of<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> Self {
+    #[must_use]
+    pub fn of<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> Self {
         let mut crc = Crc32c::new();
         ids.into_iter().for_each(|id| crc.update(&id.0.to_be_bytes()));
         Self(crc.finish())

@@ -5,7 +5,7 @@ use alloc::string::String;
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmType, RequestHeader};
+use proto::etcdserverpb::{AlarmRequest, AlarmType, RequestHeader};
 use v2store::Method;
 
 use super::rules::incompatibility;
@@ -16,6 +16,7 @@ use crate::codec::entry::{decode, encode, is_marked, raised_by};
 use crate::codec::etcd_v2::{V2Effect, V2Request};
 use crate::codec::operation::{Operation, v2_request};
 use crate::codec::undecoded::Undecoded;
+use crate::codec::users::UserChange;
 use crate::level::{Level, Version};
 use crate::published::Published;
 use crate::records::members::MemberChange;
@@ -68,26 +69,27 @@ impl Published {
         let open_version = self.open_version?;
         let oldest = Version::etcd(4);
         let is_oldest = open_version == oldest || self.cluster_version == Some(oldest);
-        let operation = Operation::of(command);
-        if let Operation::V2(_) = operation {
-            expiry_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
-        } else if let Operation::ChangeLimits(_) = operation {
-            Some(Forbidden::Limits)
-        } else if command.downgrade_info_set.is_some() || command.downgrade_version_test.is_some() {
-            Some(Forbidden::Downgrade)
-        } else if let Some(set) = &command.cluster_version_set {
-            // The version follows the members that run etcd when these are upgraded.
-            let is_later = |version: Version| Some(version) > self.cluster_version;
-            let is_of_etcd = set.ver.parse().is_ok_and(is_later) && self.cluster_version.is_some();
-            (!is_of_etcd).then_some(Forbidden::ClusterVersion)
-        } else if is_oldest && command.auth_enable.is_some() {
-            Some(Forbidden::Authentication)
-        } else if is_oldest && sets_password(command) {
-            Some(Forbidden::Password)
-        } else if open_version < Version::etcd(6) && activates_unknown_alarm(command, is_oldest) {
-            Some(Forbidden::AlarmType)
-        } else {
-            None
+        match Operation::of(command) {
+            Operation::V2(_) => {
+                expiry_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
+            }
+            Operation::ChangeLimits(_) => Some(Forbidden::Limits),
+            Operation::SetDowngrade(_) | Operation::TestDowngrade(_) => Some(Forbidden::Downgrade),
+            Operation::SetVersion(set) => {
+                // The version follows the members that run etcd when these are upgraded.
+                let is_later = |version| self.cluster_version.is_some_and(|now| now < version);
+                (!set.ver.parse().is_ok_and(is_later)).then_some(Forbidden::ClusterVersion)
+            }
+            Operation::ChangeUsers(UserChange::Enable) if is_oldest => {
+                Some(Forbidden::Authentication)
+            }
+            Operation::ChangeUsers(change) if is_oldest => {
+                change.password().map(|_| Forbidden::Password)
+            }
+            Operation::Alarm(request) if open_version < Version::etcd(6) => {
+                activates_unknown_alarm(request, is_oldest).then_some(Forbidden::AlarmType)
+            }
+            _ => None,
         }
     }
 
@@ -120,15 +122,16 @@ impl Published {
         // The cluster's version would not do: a new member replays old ones, and this request stops
         // etcd 3.7.
         if version == Version::etcd(4)
-            && let Some(set) = &command.cluster_member_attr_set
+            && let Operation::SetAttributes(set) = Operation::of(command)
         {
             return V2Request::of_attributes(id, set).encode_to_vec().into();
         }
+        let is_revocation = matches!(Operation::of(command), Operation::Revoke(_));
         let header = match &command.header {
             // etcd stops at a command without a header.
             None => RequestHeader::default(),
             // The expiry of a lease has no revision of users and roles, which etcd 3.5 may refuse.
-            Some(header) if command.lease_revoke.is_some() && is_of_expiry(header) => {
+            Some(header) if is_revocation && is_of_expiry(header) => {
                 RequestHeader { auth_revision: u64::MAX, ..header.clone() }
             }
             Some(_) => return command.encode_to_vec().into(),
@@ -169,17 +172,10 @@ fn expiry_ns(command: &Command, version: Version) -> Option<i64> {
 }
 
 /// Such an alarm stops etcd 3.5. etcd 3.4 also stores one without a type, which the others ignore.
-fn activates_unknown_alarm(command: &Command, is_oldest: bool) -> bool {
-    let Some(request) = &command.alarm else { return false };
+fn activates_unknown_alarm(request: &AlarmRequest, is_oldest: bool) -> bool {
     request.action == i32::from(AlarmAction::Activate)
         && AlarmType::try_from(request.alarm)
             .map_or(true, |kind| is_oldest && kind == AlarmType::None)
-}
-
-fn sets_password(command: &Command) -> bool {
-    let added = command.auth_user_add.as_ref();
-    added.is_some_and(|user| !user.options.unwrap_or_default().no_password)
-        || command.auth_user_change_password.is_some()
 }
 
 fn is_of_expiry(header: &RequestHeader) -> bool {

@@ -2,13 +2,14 @@
 //! its own, so the hashes of members need not be equal. Those of this program are.
 
 use alloc::boxed::Box;
-use alloc::string::String;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use units::Index;
 
 use crate::Command;
+use crate::codec::operation::Operation;
+use crate::codec::users::set_hash;
 use crate::level::Version;
 
 /// etcd's default. The flag of a member must not decide its state. Small in tests.
@@ -19,15 +20,11 @@ pub(super) const PASSWORD_BYTES_MAX: usize = 72;
 
 /// The password that etcd of this version hashes when it applies the command.
 pub(super) fn plain_password(command: &Command, version: Option<Version>) -> Option<&str> {
-    // etcd ignores the password of a user that is to have none.
-    let added = command.auth_user_add.as_ref();
-    let added = added.filter(|user| !user.options.unwrap_or_default().no_password);
-    let added = added.map(|user| (&user.password, &user.hashed_password));
-    let changed = command.auth_user_change_password.as_ref();
-    let (plain, hashed) = added.or(changed.map(|user| (&user.password, &user.hashed_password)))?;
+    let Operation::ChangeUsers(change) = Operation::of(command) else { return None };
+    let (plain, hashed) = change.password()?;
     // Only etcd 3.4 hashes an empty password.
     let is_set = !plain.is_empty() || version == Some(Version::etcd(4));
-    (is_set && hashed.is_empty()).then_some(plain.as_str())
+    (is_set && hashed.is_empty()).then_some(plain)
 }
 
 /// The command of the entry at this index, with a hash instead of its [`plain_password`].
@@ -37,12 +34,7 @@ pub(super) fn with_hash(command: &Command, password: &str, index: Index) -> Box<
     let id = command.header.as_ref().map_or(command.id, |header| header.id);
     let salt = ((u128::from(id) << 64) | u128::from(index.0)).to_be_bytes();
     let hash = bcrypt::hash_with_salt(password, COST, salt).expect("the cost is allowed");
-    let fields = (String::new(), STANDARD.encode(hash.format_for_version(bcrypt::Version::TwoA)));
     let mut command = Box::new(command.clone());
-    if let Some(user) = &mut command.auth_user_add {
-        (user.password, user.hashed_password) = fields;
-    } else if let Some(user) = &mut command.auth_user_change_password {
-        (user.password, user.hashed_password) = fields;
-    }
+    set_hash(&mut command, STANDARD.encode(hash.format_for_version(bcrypt::Version::TwoA)));
     command
 }

@@ -24,7 +24,8 @@ use crate::apply::keys::check_put_in_view;
 use crate::apply::management::change;
 use crate::apply::txn::checked_operations;
 use crate::apply::work::Work;
-use crate::codec::kinds::is_for_root;
+use crate::codec::operation::Operation;
+use crate::codec::users::UserChange::GrantPermission;
 use crate::doubt::Doubt;
 use crate::level::{Level, Version};
 use crate::permit::{self, Rules, Writers};
@@ -40,7 +41,10 @@ impl Published {
         if self.alarms.restrict_commands() {
             return true;
         }
-        let Some(txn) = &command.txn else { return command.auth_role_grant_permission.is_some() };
+        let txn = match Operation::of(command) {
+            Operation::Txn(txn) => txn,
+            other => return matches!(other, Operation::ChangeUsers(GrantPermission(_))),
+        };
         let user = command.header.as_ref().map_or("", |header| &header.username);
         let may_differ = |op: &RequestOp| match &op.request {
             Some(Request::RequestRange(range)) => range.revision != 0,
@@ -56,22 +60,22 @@ impl Published {
     ///
     /// A fault of the engine. The inner error is the refusal.
     pub fn precheck(&self, command: &Command) -> Result<Result<(), Refusal>, Fault> {
-        let view = &**self.snapshot.view();
-        if let Err(refusal) = gate(&self.alarms, command) {
+        let (view, operation) = (&**self.snapshot.view(), Operation::of(command));
+        if let Err(refusal) = gate(&self.alarms, operation) {
             return Ok(Err(refusal));
         }
         if let Err(refusal) = check_permissions(&self.auth, self.open_version, view, command)? {
             return Ok(Err(refusal));
         }
-        if let Some(txn) = &command.txn {
-            return Ok(checked_operations(&self.snapshot.reader(), view, txn)?.map(drop));
-        }
-        if command.auth_role_grant_permission.is_some() {
-            return Ok(change(&mut Auth::clone(&self.auth), command)
-                .map(drop)
-                .map_err(Refusal::from));
-        }
-        Ok(Ok(()))
+        Ok(match operation {
+            Operation::Txn(txn) => {
+                checked_operations(&self.snapshot.reader(), view, txn)?.map(drop)
+            }
+            Operation::ChangeUsers(grant @ GrantPermission(_)) => {
+                change(&mut Auth::clone(&self.auth), grant).map(drop).map_err(Refusal::from)
+            }
+            _ => Ok(()),
+        })
     }
 }
 
@@ -94,8 +98,8 @@ impl Work<'_> {
 
     /// The doubt that arises if this command is applied, and is a grant after which etcd may leave
     /// the role with other access.
-    pub(super) fn doubt_about_grant(&self, command: &Command) -> Option<Doubt> {
-        let grant = command.auth_role_grant_permission.as_ref()?;
+    pub(super) fn doubt_about_grant(&self, operation: Operation<'_>) -> Option<Doubt> {
+        let Operation::ChangeUsers(GrantPermission(grant)) = operation else { return None };
         let doubt = Doubt { index: self.position.index, rule: ApplyRule::PermissionOrder };
         self.auth.grant_depends_on_order(&grant.name, grant.perm.as_ref()?).then_some(doubt)
     }
@@ -118,10 +122,11 @@ impl Work<'_> {
             check_permissions(&self.auth, self.open_version, self.group.tables(), command)
                 .map(|one| one.is_ok())
         };
-        let mut rules = Vec::new();
-        if gate(&self.alarms, command).is_err() {
+        let (mut rules, operation) = (Vec::new(), Operation::of(command));
+        if gate(&self.alarms, operation).is_err() {
             let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
-            let is_nested = command.txn.as_ref().is_some_and(|txn| !operations(txn).any(is_put));
+            let is_nested =
+                matches!(operation, Operation::Txn(txn) if !operations(txn).any(is_put));
             // Older versions check no permissions during an alarm that they do not ignore.
             let is_older = self.cluster_version < Some(Version::etcd(6));
             let is_full = refusal == Refusal::NoSpace;
@@ -131,14 +136,15 @@ impl Work<'_> {
             let alarm = if is_full { AlarmType::Nospace } else { AlarmType::Corrupt };
             if is_older && *self.ignored_alarm == Some(alarm) {
                 let has_both = self.active_alarms() == [true; 2];
-                let passes = if has_both { !takes_space(command) } else { is_permitted(command)? };
+                let passes =
+                    if has_both { !takes_space(operation) } else { is_permitted(command)? };
                 rules.extend(passes.then_some(ApplyRule::SeparateAlarms));
             }
         } else if !is_permitted(command)? {
             if self.alarms.restrict_commands() {
                 rules.push(ApplyRule::PermissionsDuringAlarms);
             }
-            if let Some(txn) = &command.txn {
+            if let Operation::Txn(txn) = operation {
                 let with = |txn: &TxnRequest| Command {
                     header: command.header.clone(),
                     txn: Some(txn.clone()),
@@ -156,39 +162,34 @@ impl Work<'_> {
                     }
                 }
             }
-        } else if let Some(grant) = &command.auth_role_grant_permission
+        } else if let Operation::ChangeUsers(GrantPermission(grant)) = operation
             && refusal == Refusal::Auth(auth::Refusal::InvalidManagement)
             && self.auth.roles().any(|role| role == grant.name)
         {
             return Ok(alloc::vec![ApplyRule::GrantedRanges]);
         }
         // A doubt makes all members hash their keys, so it needs a command that changes something.
-        if !rules.is_empty() && !self.would_change(command)? {
+        if !rules.is_empty() && !self.would_change(operation)? {
             rules.clear();
         }
         Ok(rules)
     }
 
     /// Whether a command would change the state if alarms and permissions let it run.
-    fn would_change(&self, command: &Command) -> Result<bool, Fault> {
+    fn would_change(&self, operation: Operation<'_>) -> Result<bool, Fault> {
         let (reader, view) = (self.group.reader(), self.group.tables());
-        if let Some(put) = &command.put {
-            return Ok(check_put_in_view(&reader, view, put)?.is_ok());
-        }
-        if let Some(delete) = &command.delete_range {
-            return deletes_any(&reader, delete);
-        }
-        if let Some(revoke) = &command.lease_revoke {
-            return lease_exists(view, LeaseId(revoke.id));
-        }
-        if let Some(grant) = &command.lease_grant {
-            return Ok(!lease_exists(view, LeaseId(grant.id))?);
-        }
-        if is_for_root(command) {
-            let changes = change(&mut Auth::clone(&self.auth), command);
-            return Ok(changes.is_ok_and(|changes| !changes.is_empty()));
-        }
-        let Some(txn) = &command.txn else { return Ok(false) };
+        let txn = match operation {
+            Operation::Put(put) => return Ok(check_put_in_view(&reader, view, put)?.is_ok()),
+            Operation::DeleteRange(delete) => return deletes_any(&reader, delete),
+            Operation::Revoke(revoke) => return lease_exists(view, LeaseId(revoke.id)),
+            Operation::Grant(grant) => return Ok(!lease_exists(view, LeaseId(grant.id))?),
+            Operation::ChangeUsers(wanted) => {
+                let changes = change(&mut Auth::clone(&self.auth), wanted);
+                return Ok(changes.is_ok_and(|changes| !changes.is_empty()));
+            }
+            Operation::Txn(txn) => txn,
+            _ => return Ok(false),
+        };
         let Ok(ops) = checked_operations(&reader, view, txn)? else { return Ok(false) };
         for op in ops {
             let writes = match &op.request {

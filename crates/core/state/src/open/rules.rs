@@ -10,6 +10,7 @@ use crate::Command;
 use crate::apply::work::Work;
 use crate::codec::entry::{is_marked, known_from};
 use crate::codec::operation::{ClusterTransition, Operation};
+use crate::codec::users::UserChange;
 use crate::doubt::Doubt;
 use crate::halt::{Halt, check};
 use crate::level::{Level, Version};
@@ -45,15 +46,15 @@ impl Work<'_> {
         if let Operation::Transition(ClusterTransition::Finish, _) = operation {
             check(Level::MIGRATION, self.config.level)?;
         }
-        let former_alarms = command.alarm.as_ref().map(|_| self.active_alarms());
-        let doubt = self.doubt_about_grant(command);
+        let former_alarms = matches!(operation, Operation::Alarm(_)).then(|| self.active_alarms());
+        let doubt = self.doubt_about_grant(operation);
         match self.chain(command)? {
             Ok(outcome) => {
                 self.doubts.extend(doubt);
                 if let Some(former) = former_alarms {
                     self.note_alarms(former);
                 }
-                self.follow_v2_command(command)?;
+                self.follow_v2_command(operation)?;
                 Ok(Ok(outcome))
             }
             Err(refusal) => Ok(self.reconsider(command, refusal)?),
@@ -99,7 +100,9 @@ impl Work<'_> {
 pub fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'static str> {
     if plain_password(command, version).is_some_and(|plain| plain.len() > PASSWORD_BYTES_MAX) {
         Some("it has a password that is too long for bcrypt")
-    } else if command.auth_enable.is_some() && version == Some(Version::etcd(4)) {
+    } else if matches!(Operation::of(command), Operation::ChangeUsers(UserChange::Enable))
+        && version == Some(Version::etcd(4))
+    {
         Some("it enables authentication in a cluster of etcd 3.4")
     } else {
         None
@@ -109,7 +112,7 @@ pub fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'
 /// A transaction without its top-level ranges; `None` for a command that has none.
 fn without_ranges(command: &Command) -> Option<Command> {
     let is_range = |op: &RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
-    let txn = command.txn.as_ref()?;
+    let Operation::Txn(txn) = Operation::of(command) else { return None };
     if !txn.success.iter().chain(&txn.failure).any(is_range) {
         return None;
     }

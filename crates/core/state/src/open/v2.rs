@@ -14,8 +14,8 @@ use mvcc::Overlay;
 use proto::V2_DEPTH_MAX;
 use v2store::{Action, Node, Request, Store};
 
-use crate::Command;
 use crate::apply::work::Work;
+use crate::codec::operation::Operation;
 use crate::halt::Halt;
 use crate::level::Version;
 use crate::published::Published;
@@ -148,12 +148,12 @@ impl Work<'_> {
     }
 
     /// Counts a command that is applied, if etcd stores its effect in the v2 store.
-    pub(super) fn follow_v2_command(&mut self, command: &Command) -> Result<(), Fault> {
-        if let Some(set) = &command.cluster_member_attr_set {
+    pub(super) fn follow_v2_command(&mut self, operation: Operation<'_>) -> Result<(), Fault> {
+        if let Operation::SetAttributes(set) = operation {
             let is_member = self.members.current.contains_key(&units::NodeId(set.member_id));
             return self.raise_v2_index(u64::from(is_member));
         }
-        if command.cluster_version_set.is_none() || self.open_version.is_none() {
+        if !matches!(operation, Operation::SetVersion(_)) || self.open_version.is_none() {
             return Ok(());
         }
         if self.cluster_version >= Some(FIRST_WITHOUT_V2) {

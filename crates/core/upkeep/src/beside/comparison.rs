@@ -124,7 +124,7 @@ impl Comparisons {
     }
 
     pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
-        if !facts.is_open() || facts.is_out_of_service() {
+        if !facts.policy().compares_with_etcd || facts.is_out_of_service() {
             self.answer(io);
             self.restart();
             return None;

@@ -33,7 +33,8 @@ impl Following {
         let next = match self {
             Self::Pausing(until) => {
                 let can_rise = facts.state.cluster_version < Some(newest(facts));
-                (facts.is_open() && can_rise && !facts.is_out_of_service()).then_some(())?;
+                (facts.policy().pinned.is_some() && can_rise && !facts.is_out_of_service())
+                    .then_some(())?;
                 io.wait_until(*until)?;
                 let survey = Survey::begin(io, facts.peers(), Question::Standing(()));
                 Some(Self::AskingStandings(survey))
@@ -73,6 +74,6 @@ fn newest(facts: &Facts) -> Version {
 fn later(facts: &Facts, versions: &Answers) -> Option<Version> {
     let lowest = versions.keys().map(|id| version(versions, *id)).min()??;
     let lowest = lowest.without_patch().min(newest(facts));
-    let is_settled = facts.is_open() && facts.state.downgrade.is_none();
+    let is_settled = facts.policy().pinned.is_some() && facts.state.downgrade.is_none();
     (is_settled && Some(lowest) > facts.state.cluster_version).then_some(lowest)
 }

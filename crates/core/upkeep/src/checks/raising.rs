@@ -80,8 +80,7 @@ impl Raising {
         // A hash can also be that of data that a repair has replaced since. This member's own
         // repair counts from its beginning, because it changes this member's revision.
         let is_repaired = facts.is_in_repair || facts.replacements != self.before.replacements;
-        // Beside etcd, a learner that differs must not stop the cluster.
-        let is_harmless = facts.is_open() && facts.is_learner(id);
+        let is_harmless = !facts.policy().alarms_for_learners && facts.is_learner(id);
         !is_removed && !is_repaired && !is_harmless
     }
 }

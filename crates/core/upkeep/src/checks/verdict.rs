@@ -102,7 +102,7 @@ pub(super) fn hashes(node: NodeId, revision: i64, answers: Answers) -> Vec<(Node
 pub(super) fn take_etcd(facts: &Facts, answers: &mut Answers) -> Vec<NodeId> {
     let mut taken = Vec::new();
     answers.retain(|id, answer| {
-        let is_etcd = facts.is_open() && is_unknown(answer);
+        let is_etcd = !facts.policy().has_only_etcdd && is_unknown(answer);
         taken.extend(is_etcd.then_some(*id));
         !is_etcd
     });

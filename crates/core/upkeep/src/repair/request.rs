@@ -62,7 +62,8 @@ impl RepairRequests {
 
     /// Requests this member's repair whenever the alarm CORRUPT names it, if that is enabled.
     fn repair_if_named(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
-        let is_named = facts.config.auto_repair && facts.has_alarm(io.node) && !facts.is_open();
+        let is_named =
+            facts.config.auto_repair && facts.has_alarm(io.node) && facts.policy().repairs;
         if let Some(task) = self.confirming {
             if io.result(task)?.is_ok() && is_named {
                 self.request(io, io.node);

@@ -10,9 +10,10 @@ use prost::Message;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 use state::auth::ROOT;
-use state::open::Undecoded;
-use state::open::V2Request;
-use state::{Auth, Command, Level, Members, Published, Version};
+use state::open::{ClusterTransition, Undecoded, V2Request};
+use state::{
+    Auth, Command, Level, Members, MembersDigest, Operation, Published, UserChange, Version,
+};
 use units::{Entry, EntryKind, Index};
 
 use super::snap;
@@ -60,7 +61,8 @@ pub(super) fn of_etcd(
         None if entry.index <= stored && is_only_for_etcd(&entry, log) => Command::default(),
         None => command(&entry, log)?,
     };
-    let is_stored = entry.index <= stored && command.cluster_member_attr_set.is_none();
+    let is_stored =
+        entry.index <= stored && !matches!(Operation::of(&command), Operation::SetAttributes(_));
     if is_stored || is_about_the_program(&command) {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }
@@ -107,8 +109,8 @@ pub(super) fn transition(entry: &Entry) -> Option<Command> {
 /// Whether the entry closes an open cluster that has these members.
 pub(super) fn closes_cluster(entry: &Entry, members: &Members) -> bool {
     transition(entry).is_some_and(|command| {
-        let finish = state::open::finish(members);
-        command.id == finish.id && command.alarm == finish.alarm
+        matches!(Operation::of(&command), Operation::Transition(ClusterTransition::Finish, digest)
+            if digest == MembersDigest::of(members.current.keys()))
     })
 }
 
@@ -120,9 +122,8 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
     let mut command = command(&entry, log)?;
     // etcd 3.4 does not know this command, and members of etcd publish their names at each start.
     // A request of the v2 API has nothing to remove, because the conversion needs an empty store.
-    if command.cluster_member_attr_set.is_some()
+    if matches!(Operation::of(&command), Operation::SetAttributes(_) | Operation::V2(_))
         || is_about_the_program(&command)
-        || state::v2::request(&command).is_some()
     {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }
@@ -132,7 +133,8 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
         return Err(failed(&entry, log, NOT_SETTLED));
     }
     // The expiry of a lease has no revision of users and roles, which etcd 3.5 would refuse.
-    let expiry = command.header.as_mut().filter(|_| command.lease_revoke.is_some());
+    let is_revocation = matches!(Operation::of(&command), Operation::Revoke(_));
+    let expiry = command.header.as_mut().filter(|_| is_revocation);
     if let Some(header) =
         expiry.filter(|header| header.username == ROOT && header.auth_revision == 0)
     {
@@ -160,10 +162,8 @@ fn of_v2(request: &V2Request) -> Result<Command, &'static str> {
 
 /// Whether the command is about versions or tokens, which do not outlast a change of the program.
 fn is_about_the_program(command: &Command) -> bool {
-    command.cluster_version_set.is_some()
-        || command.downgrade_info_set.is_some()
-        || command.downgrade_version_test.is_some()
-        || command.authenticate.is_some()
+    use Operation::{LogIn, SetDowngrade, SetVersion, TestDowngrade};
+    matches!(Operation::of(command), LogIn(_) | SetDowngrade(_) | SetVersion(_) | TestDowngrade(_))
 }
 
 /// Whether one member may have permitted the command, and another one would refuse it after the
@@ -173,17 +173,19 @@ fn depends_on_version(command: &Command, auth: &Auth) -> bool {
         Some(Request::RequestPut(put)) => put.prev_kv || put.lease != 0,
         request => matches!(request, Some(Request::RequestTxn(_))),
     };
-    let mut ops = command.txn.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
+    let Operation::Txn(txn) = Operation::of(command) else { return false };
     auth.is_enabled()
         && command.header.as_ref().is_none_or(|header| header.username != ROOT)
-        && ops.any(is_unchecked)
+        && txn.success.iter().chain(&txn.failure).any(is_unchecked)
 }
 
-/// The password and the hash in a command that sets a user's password.
-fn password(command: &Command) -> Option<(&String, &String)> {
-    let added = command.auth_user_add.as_ref().map(|user| (&user.password, &user.hashed_password));
-    let changed = command.auth_user_change_password.as_ref();
-    added.or(changed.map(|user| (&user.password, &user.hashed_password)))
+/// The password and the hash in a command, also those of a user that is to have none.
+fn password(command: &Command) -> Option<(&str, &str)> {
+    let Operation::ChangeUsers(change) = Operation::of(command) else { return None };
+    match change {
+        UserChange::AddUser(user) => Some((&user.password, &user.hashed_password)),
+        other => other.password(),
+    }
 }
 
 /// The error for an entry that cannot be converted.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use backend::Backend;
 use mvcc::Overlay;
 use state::open::{V2Content, V2Request, is_refused_by_version, v2_changes};
-use state::{Command, MemberChange, Members, Published, Version};
+use state::{Command, MemberChange, Members, Operation, Published, Version};
 use units::{Entry, EntryKind, NodeId};
 use v2store::{Code, NoRecords, Node, Store};
 
@@ -124,8 +124,11 @@ pub(super) fn published_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
     // The translation of the entry reports a malformed command.
     let data = (entry.kind == EntryKind::Normal).then(|| entry.data.clone());
     let command = data.and_then(|data| state::decode(data).ok()).unwrap_or_default();
-    let version = command.cluster_version_set.and_then(|set| set.ver.parse().ok());
-    (version, command.cluster_member_attr_set.map(|set| set.member_id))
+    match Operation::of(&command) {
+        Operation::SetVersion(set) => (set.ver.parse().ok(), None),
+        Operation::SetAttributes(set) => (None, Some(set.member_id)),
+        _ => (None, None),
+    }
 }
 
 /// The hexadecimal id in the path of a member's attributes.

@@ -63,7 +63,7 @@ impl EngineSync {
         reason.is_none_or(|reason| {
             let is_intact =
                 reason == StopReason::Removed || matches!(reason, StopReason::JournalLoss(_));
-            is_intact && self.latest.journal.is_some()
+            is_intact && self.latest.policy.reuses_engine
         })
     }
 

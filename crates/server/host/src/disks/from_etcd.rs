@@ -101,7 +101,7 @@ impl EtcdSnapshots {
         header: &[u8],
         source: &mut dyn Source,
     ) -> Result<(Bytes, SpoolTicket), EtcdSnapshotError> {
-        let open_version = self.latest.peek(|state| state.open_version());
+        let open_version = self.latest.cluster_policy().admitted_etcd;
         let open_version = open_version.ok_or(EtcdSnapshotError::Closed)?;
         let scratch = self.scratch.as_ref().ok_or(EtcdSnapshotError::NoScratch)?;
         let Header { frame, marker, store, lacks_v2 } =

@@ -4,100 +4,76 @@
 use std::borrow::Cow;
 
 use proto::authpb::permission::Type;
-use state::AuthCommandReport;
 use state::auth::Refusal;
+use state::{AuthCommandReport, Operation, UserChange};
 use tracing::{error, info, warn};
 
 /// Logs the result of a command about users or roles. Most refusals are only reported to the
 /// client, as in etcd.
 pub(crate) fn log(managed: &AuthCommandReport) {
-    match managed.changed {
-        Ok(changed) => {
-            log_switched(managed, changed);
-            log_user(managed, changed);
-            log_role(managed);
+    let Operation::ChangeUsers(change) = Operation::of(&managed.command) else { return };
+    match (managed.changed, change) {
+        (Ok(false), UserChange::Disable) => {}
+        (Ok(false), UserChange::Enable) => {
+            info!("authentication is already enabled; ignored auth enable request");
         }
-        Err(Refusal::InvalidManagement) => log_protected(managed),
-        Err(_) => {}
+        (Ok(false), UserChange::GrantRole(request)) => warn!(
+            "user-name" = request.user,
+            "user-roles" = ?managed.roles,
+            "duplicate-role-name" = request.role,
+            "ignored grant role request to a user"
+        ),
+        (Ok(_), _) => log_change(change, &managed.former_roles, &managed.roles),
+        (Err(Refusal::InvalidManagement), _) => log_protected(change),
+        (Err(_), _) => {}
     }
 }
 
-fn log_switched(AuthCommandReport { command, .. }: &AuthCommandReport, changed: bool) {
-    match (&command.auth_enable, &command.auth_disable) {
-        (Some(_), _) if changed => info!("enabled authentication"),
-        (Some(_), _) => info!("authentication is already enabled; ignored auth enable request"),
-        (_, Some(_)) if changed => info!("disabled authentication"),
-        _ => {}
-    }
-}
-
-fn log_user(
-    AuthCommandReport { command, former_roles, roles, .. }: &AuthCommandReport,
-    changed: bool,
-) {
-    if let Some(request) = &command.auth_user_add {
-        info!("user-name" = request.name, "added a user");
-    }
-    if let Some(request) = &command.auth_user_delete {
-        info!("user-name" = request.name, "user-roles" = ?former_roles, "deleted a user");
-    }
-    if let Some(request) = &command.auth_user_change_password {
-        info!("user-name" = request.name, "user-roles" = ?roles, "changed a password of a user");
-    }
-    if let Some(request) = &command.auth_user_grant_role {
-        if changed {
-            info!(
-                "user-name" = request.user,
-                "user-roles" = ?roles,
-                "added-role-name" = request.role,
-                "granted a role to a user"
-            );
-        } else {
-            warn!(
-                "user-name" = request.user,
-                "user-roles" = ?roles,
-                "duplicate-role-name" = request.role,
-                "ignored grant role request to a user"
-            );
+fn log_change(change: UserChange<'_>, former_roles: &[String], roles: &[String]) {
+    match change {
+        UserChange::Enable => info!("enabled authentication"),
+        UserChange::Disable => info!("disabled authentication"),
+        UserChange::AddUser(user) => info!("user-name" = user.name, "added a user"),
+        UserChange::DeleteUser(user) => {
+            info!("user-name" = user.name, "user-roles" = ?former_roles, "deleted a user");
         }
-    }
-    if let Some(request) = &command.auth_user_revoke_role {
-        info!(
+        UserChange::ChangePassword(user) => {
+            info!("user-name" = user.name, "user-roles" = ?roles, "changed a password of a user");
+        }
+        UserChange::GrantRole(request) => info!(
+            "user-name" = request.user,
+            "user-roles" = ?roles,
+            "added-role-name" = request.role,
+            "granted a role to a user"
+        ),
+        UserChange::RevokeRole(request) => info!(
             "user-name" = request.name,
             "old-user-roles" = ?former_roles,
             "new-user-roles" = ?roles,
             "revoked-role-name" = request.role,
             "revoked a role from a user"
-        );
-    }
-}
-
-fn log_role(AuthCommandReport { command, .. }: &AuthCommandReport) {
-    if let Some(request) = &command.auth_role_add {
-        info!("role-name" = request.name, "created a role");
-    }
-    if let Some(request) = &command.auth_role_delete {
-        info!("role-name" = request.role, "deleted a role");
-    }
-    if let Some(request) = &command.auth_role_grant_permission {
-        let permission = request.perm.clone().unwrap_or_default();
-        let access = Type::try_from(permission.perm_type).map_or("", |access| access.as_str_name());
-        // etcd calls the role a user here.
-        info!(
-            "user-name" = request.name,
-            "permission-name" = access,
-            "key" = &*text(&permission.key),
-            "range-end" = &*text(&permission.range_end),
-            "granted/updated a permission to a user"
-        );
-    }
-    if let Some(request) = &command.auth_role_revoke_permission {
-        info!(
+        ),
+        UserChange::AddRole(role) => info!("role-name" = role.name, "created a role"),
+        UserChange::DeleteRole(request) => info!("role-name" = request.role, "deleted a role"),
+        UserChange::GrantPermission(request) => {
+            let permission = request.perm.clone().unwrap_or_default();
+            let access = Type::try_from(permission.perm_type).map_or("", |one| one.as_str_name());
+            // etcd calls the role a user here.
+            info!(
+                "user-name" = request.name,
+                "permission-name" = access,
+                "key" = &*text(&permission.key),
+                "range-end" = &*text(&permission.range_end),
+                "granted/updated a permission to a user"
+            );
+        }
+        UserChange::RevokePermission(request) => info!(
             "role-name" = request.role,
             "key" = &*text(&request.key),
             "range-end" = &*text(&request.range_end),
             "revoked a permission on range"
-        );
+        ),
+        _ => {}
     }
 }
 
@@ -106,18 +82,15 @@ fn text(key: &[u8]) -> Cow<'_, str> {
 }
 
 /// Logs that the administrator would have lost the control over the cluster.
-fn log_protected(AuthCommandReport { command, .. }: &AuthCommandReport) {
-    if let Some(request) = &command.auth_user_delete {
-        error!("user-name" = request.name, "cannot delete 'root' user");
-    }
-    if let Some(request) = &command.auth_user_revoke_role {
-        error!(
+fn log_protected(change: UserChange<'_>) {
+    match change {
+        UserChange::DeleteUser(one) => error!("user-name" = one.name, "cannot delete 'root' user"),
+        UserChange::DeleteRole(one) => error!("role-name" = one.role, "cannot delete 'root' role"),
+        UserChange::RevokeRole(request) => error!(
             "user-name" = request.name,
             "role-name" = request.role,
             "'root' user cannot revoke 'root' role"
-        );
-    }
-    if let Some(request) = &command.auth_role_delete {
-        error!("role-name" = request.role, "cannot delete 'root' role");
+        ),
+        _ => {}
     }
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use go::{format_duration, format_size};
-use state::{Command, Refusal, Retention, Verdict};
+use state::{Command, Operation, Refusal, Retention, Verdict};
 use tracing::{info, warn};
 use units::Revision;
 
@@ -50,7 +50,8 @@ pub(crate) struct AutoCompaction {
 impl AutoCompaction {
     /// Logs the beginning of a compaction. Returns `None` if the command is not one.
     pub(crate) fn begin(command: &Command, config: &state::Config) -> Option<Self> {
-        let (revision, retention) = (command.compaction.as_ref()?.revision, config.retention?);
+        let Operation::Compact(request) = Operation::of(command) else { return None };
+        let (revision, retention) = (request.revision, config.retention?);
         let retry = retention.interval().max(config.lease.retry);
         let compacting = Self { revision, retention, retry, began: Instant::now() };
         let (mode, period, kept) = compacting.kind();

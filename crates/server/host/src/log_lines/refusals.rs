@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use state::{Applied, Command, Refusal, auth, describe};
+use state::{Applied, Operation, Refusal, auth, describe};
 use tracing::warn;
 use units::{Entry, EntryKind};
 
@@ -17,7 +17,8 @@ pub(crate) fn log(entries: &[Entry], applied: &Applied, took: Duration) {
             && refusal != Refusal::Compacted
         {
             let command = state::decode(entry.data.clone()).ok();
-            if command.as_ref().is_some_and(only_reads) {
+            // Only the member of etcd that has proposed a read answers it.
+            if let Some(Operation::ReadUsers(_)) = command.as_ref().map(Operation::of) {
                 continue;
             }
             warn!(
@@ -29,16 +30,6 @@ pub(crate) fn log(entries: &[Entry], applied: &Applied, took: Duration) {
             );
         }
     }
-}
-
-/// Whether the command is one of the reads that etcd sends through the log. Only the member of etcd
-/// that has proposed it answers it.
-fn only_reads(command: &Command) -> bool {
-    command.auth_status.is_some()
-        || command.auth_user_get.is_some()
-        || command.auth_user_list.is_some()
-        || command.auth_role_get.is_some()
-        || command.auth_role_list.is_some()
 }
 
 /// A refusal as etcd's log has it. Clients get other texts.

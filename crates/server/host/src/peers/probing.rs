@@ -19,8 +19,7 @@ pub(crate) async fn run(peers: &Arc<Peers>, metrics: &Arc<Metrics>) {
         // Only this is cloned, because the whole published state would keep an old view of the
         // engine open during the sleep.
         let members = Arc::clone(&peers.latest.published().members);
-        // With a journal, each start of a member would add a histogram for ever.
-        if peers.latest.journal.is_some() {
+        if peers.latest.policy.members_register {
             metrics.round_trips.lock().retain(|id, _| members.current.contains_key(id));
         }
         let mut asking = JoinSet::new();

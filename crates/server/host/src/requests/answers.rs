@@ -62,8 +62,8 @@ impl Answers {
         &self,
         transition: ClusterTransition,
     ) -> Result<Result<(), Vec<String>>, Error> {
-        // etcd cannot use a journal.
-        if self.latest.journal.is_some() && matches!(transition, ClusterTransition::Reopen(_)) {
+        if !self.latest.policy.can_admit_etcd && matches!(transition, ClusterTransition::Reopen(_))
+        {
             return Err(Error::NotCapable);
         }
         let answer = self.ask_upkeep(|id| Event::Migrate { id, transition }).await?;

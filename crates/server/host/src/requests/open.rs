@@ -5,7 +5,7 @@
 
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
-use state::Command;
+use state::{Command, Operation};
 use tracing::debug;
 
 use crate::error::Error;
@@ -34,7 +34,9 @@ pub(super) async fn admit(
     let precheck = || latest.published().precheck(command).map_err(|fault| shutdown.fail(fault));
     // This member may be behind. Its refusal may then be outdated, and a revision that it can read
     // may be compacted.
-    if !command.txn.as_ref().is_some_and(reads_at_revision) && precheck()?.is_ok() {
+    let reads_history =
+        matches!(Operation::of(command), Operation::Txn(txn) if reads_at_revision(txn));
+    if !reads_history && precheck()?.is_ok() {
         return Ok(());
     }
     linearize.await?;

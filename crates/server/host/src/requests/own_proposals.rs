@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use node::Urgency;
-use state::Level;
+use state::{Level, Operation};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{Proposer, Requests};
@@ -70,7 +70,11 @@ async fn propose_all(requests: &Arc<Requests>, mut queue: mpsc::UnboundedReceive
 
 async fn propose(requests: &Requests, (command, by_leader_of): OwnProposal) {
     // The state machine revokes only expired leases.
-    requests.metrics.leases.expired.add(u64::from(command.lease_revoke.is_some()));
+    requests
+        .metrics
+        .leases
+        .expired
+        .add(u64::from(matches!(Operation::of(&command), Operation::Revoke(_))));
     let compaction = AutoCompaction::begin(&command, &requests.config.state);
     let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
     let outcome = requests.propose(*command, Urgency::Urgent, proposer).await;

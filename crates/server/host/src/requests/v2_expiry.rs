@@ -24,16 +24,15 @@ pub(crate) async fn run(requests: Arc<Requests>, reads: Arc<Reads>) {
     let (latest, mut failure) = (&requests.latest, None);
     loop {
         sleep(CHECK_EVERY).await;
-        let (has_nodes, is_open) =
-            latest.peek(|state| (state.v2_summary().bytes > 0, state.open_version().is_some()));
+        let has_nodes = latest.peek(|state| state.v2_summary().bytes > 0);
         let mut next_ns = None;
         if has_nodes {
             let read = reads.read(|state: &Published| state.v2()?.next_expiry_ns()).await;
             let Ok(read) = read else { return };
             next_ns = read;
         }
-        // In an open cluster, a key can get a TTL without a change of the summary.
-        let needs_checks = next_ns.is_some() || (has_nodes && is_open);
+        let needs_checks =
+            next_ns.is_some() || (has_nodes && latest.cluster_policy().polls_v2_expiry);
         if !needs_checks {
             latest.v2_changed.notified().await;
             continue;

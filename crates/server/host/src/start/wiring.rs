@@ -239,7 +239,7 @@ impl Foundation {
             rules: ChangeRules {
                 is_strict: self.config.strict_changes,
                 members_max: self.config.members_max,
-                members_register: self.journaling.is_some(),
+                members_register: self.latest.policy.members_register,
             }
         }));
         let answers = wire!(Answers {

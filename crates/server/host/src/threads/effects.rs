@@ -38,6 +38,7 @@ use crate::lease_memory::LeaseMemory;
 use crate::log_lines;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, SnapshotPurpose};
+use crate::policy::ClusterPolicy;
 use crate::queues::{HostedMachine, Queues};
 use crate::shutdown::{Shutdown, catch_panic};
 use crate::tokens::Tokens;
@@ -343,7 +344,7 @@ impl Effects {
 
     /// Makes a state visible, unless the transport cannot serve its cluster.
     fn publish(&self, published: &Arc<Published>) -> Result<(), StopReason> {
-        if published.open_version().is_some()
+        if ClusterPolicy::of(published).admitted_etcd.is_some()
             && self.peers.transport().is_some_and(|transport| !transport.speaks_etcd())
         {
             return Err(StopReason::NoTransportForEtcd);
