@@ -1,14 +1,20 @@
 //! Measures how much corruption checks delay puts.
 
-use std::fmt::Write;
 use std::thread;
 use std::time::Duration;
 
+use clap::Args;
 use integration::Cluster;
 
-use crate::snapshot::{Failure, with_puts};
-use crate::versus::{Side, VALUE_BYTES};
-use crate::{Pool, fill};
+use crate::figure::{Figure, Goal};
+use crate::fill::fill;
+use crate::pool::Pool;
+use crate::report::Report;
+use crate::request::VALUE_BYTES;
+use crate::runner::Runner;
+use crate::side::{ETCD, Tested, names};
+use crate::snapshot::with_puts;
+use crate::wire::Broken;
 
 /// With so many keys, a check takes much longer than the time between two checks.
 const KEYS: usize = 500_000;
@@ -18,35 +24,38 @@ const ROUNDS: usize = 3;
 const WARMUP: Duration = Duration::from_secs(2);
 const MEASURED: Duration = Duration::from_secs(6);
 
-/// Runs three members of each server in turns without checks, and with one check after the other.
-/// Returns a table.
-///
-/// # Errors
-///
-/// If a server fails.
-pub fn compare(sides: &[Side]) -> Result<String, Failure> {
-    let mut table = "| p99 of puts, ms | calm | during checks | ratio |\n".to_owned();
-    table += "|---|---|---|---|\n";
-    for side in sides {
-        let mut cluster = Cluster::start_of(&side.server, 3, &[]);
-        fill(&mut Pool::open(&cluster.endpoints(), 1)?, 0, KEYS, VALUE_BYTES, &[])?;
-        let mut rounds = [[0.0; ROUNDS]; 2];
-        for round in 0..ROUNDS {
-            for (p99, every) in rounds.iter_mut().zip(["0s", "100ms"]) {
-                p99[round] = measure(&mut cluster, every)?;
-            }
-        }
-        eprintln!("{}: {rounds:?}", side.name);
-        let [calm, busy] = rounds.map(|mut p99| {
-            p99.sort_by(f64::total_cmp);
-            p99[ROUNDS / 2]
-        });
-        writeln!(table, "| {} | {calm:.2} | {busy:.2} | {:.2} |", side.name, busy / calm)?;
-    }
-    Ok(table)
+/// Measures the p99 of puts to three members without corruption checks, and with constant ones.
+#[derive(Args, Debug)]
+pub struct Checks {
+    #[command(flatten)]
+    tested: Tested,
+    /// Leave out the reference.
+    #[arg(long)]
+    alone: bool,
 }
 
-fn measure(cluster: &mut Cluster, every: &str) -> Result<f64, Failure> {
+impl Checks {
+    /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let sides = self.tested.after((!self.alone).then_some(ETCD))?;
+        let mut runner = Runner::new(Report::new(names(&sides), &format!("{KEYS} keys")));
+        runner.turns("puts", &sides, 1, |runner, side| {
+            let mut cluster = side.start(3);
+            fill(&mut Pool::open(&cluster.endpoints(), 1)?, 0, KEYS, VALUE_BYTES, &[])?;
+            let periods = [("p99 in calm, ms", "0s"), ("p99 during checks, ms", "100ms")];
+            for (name, every) in periods.repeat(ROUNDS) {
+                runner.add("puts", &[Figure(name, measure(&mut cluster, every)?, Goal::Cost)]);
+            }
+            let p99 = |name| runner.report.median(runner.server, "puts", name);
+            let [calm, busy] = periods.map(|(name, _)| p99(name).expect("it was added"));
+            runner.add("puts", &[Figure("during checks / in calm", busy / calm, Goal::Neutral)]);
+            Ok(())
+        });
+        Ok(runner.finish())
+    }
+}
+
+fn measure(cluster: &mut Cluster, every: &str) -> Result<f64, Broken> {
     for member in &mut cluster.members {
         member.kill();
         member.remove_flags("--corrupt-check-time");

@@ -12,13 +12,13 @@ pub(crate) const TAIL_MAX: Duration = Duration::from_secs(60);
 
 /// The number of clients and the duration of a load.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Amount {
+pub(crate) struct Amount {
     /// Concurrent clients, each with one request at a time.
-    pub clients: usize,
+    pub(crate) clients: usize,
     /// How long the load runs before it is measured.
-    pub warmup: Duration,
+    pub(crate) warmup: Duration,
     /// How long the load is measured.
-    pub measured: Duration,
+    pub(crate) measured: Duration,
 }
 
 /// Runs a load, and measures the resources that the processes `pids` use in the measured time.
@@ -26,7 +26,12 @@ pub struct Amount {
 /// # Errors
 ///
 /// If a connection breaks, or a process does not exist.
-pub fn run(pool: &mut Pool, load: Load, amount: Amount, pids: &[u32]) -> Result<Outcome, Broken> {
+pub(crate) fn run(
+    pool: &mut Pool,
+    load: Load,
+    amount: Amount,
+    pids: &[u32],
+) -> Result<Outcome, Broken> {
     let begin = Instant::now() + amount.warmup;
     let mut closed = Closed {
         requests: Requests::new(load),
@@ -81,7 +86,7 @@ impl Closed {
     /// Sends and receives until an instant, or until no client waits for a response.
     fn pump(&mut self, pool: &mut Pool, until: Instant) -> Result<(), Broken> {
         while self.asking > 0 && Instant::now() < until {
-            pool.turn(until, &mut |_, event, streams| self.on(event, streams))?;
+            pool.turn(until, &mut |event, streams| self.on(event, streams))?;
         }
         Ok(())
     }

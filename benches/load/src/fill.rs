@@ -1,6 +1,6 @@
 //! Writes the keys that loads need.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
@@ -20,7 +20,7 @@ const BATCH: usize = 100;
 /// How many transactions wait for a response at the same time.
 const CLIENTS: usize = 32;
 
-/// How long to wait for the next response before filling fails.
+/// How long to wait for the next response before [`call_all`] fails.
 const ANSWER_MAX: Duration = Duration::from_secs(120);
 
 /// Writes the keys with the numbers `from..to`, with values of `value_bytes` bytes. The outcome
@@ -29,14 +29,14 @@ const ANSWER_MAX: Duration = Duration::from_secs(120);
 /// # Errors
 ///
 /// If a write fails.
-pub fn fill(
+pub(crate) fn fill(
     pool: &mut Pool,
     from: usize,
     to: usize,
     value_bytes: usize,
     pids: &[u32],
 ) -> Result<Outcome, Broken> {
-    write(pool, from..to, Vec::new(), value_bytes, pids)
+    write(pool, to - from, |at| from + at, value_bytes, pids)
 }
 
 /// Writes the first `keys` keys in a random order, which is the same in each run.
@@ -47,92 +47,65 @@ pub(crate) fn fill_shuffled(
 ) -> Result<Outcome, Broken> {
     let mut order: Vec<usize> = (0..keys).collect();
     Rng::with_seed(1).shuffle(&mut order);
-    write(pool, 0..keys, order, value_bytes, &[])
+    write(pool, keys, |at| order[at], value_bytes, &[])
 }
 
+/// Makes a number of calls, of which `open_max` wait for a response at a time, until one fails.
+/// `call` receives the number of the call, and must use it as the token.
+pub(crate) fn call_all(
+    pool: &mut Pool,
+    calls: usize,
+    open_max: usize,
+    mut call: impl FnMut(usize, &mut Streams),
+) -> Result<Outcome, Broken> {
+    let (mut numbers, mut open) = (0..calls, BTreeMap::new());
+    let (mut outcome, mut progress) = (Outcome::default(), Instant::now());
+    while outcome.answered < calls as u64 {
+        for number in numbers.by_ref().take(open_max - open.len()) {
+            open.insert(number as u64, Instant::now());
+            call(number, pool.streams(number));
+        }
+        pool.turn(progress + ANSWER_MAX, &mut |event, _| {
+            let Event::Ended { token, result } = event else { return };
+            let asked = open.remove(&token).expect("a response belongs to a request");
+            progress = Instant::now();
+            match result {
+                Ok(()) => outcome.note(progress - asked),
+                Err(failure) => outcome.fail(failure.to_string()),
+            }
+        })?;
+        outcome.require_success()?;
+        if progress.elapsed() > ANSWER_MAX {
+            return Err(Broken(format!("no response within {ANSWER_MAX:?}")));
+        }
+    }
+    Ok(outcome)
+}
+
+/// Writes so many keys. `number` returns the number of the key at each position.
 fn write(
     pool: &mut Pool,
-    Range { start: from, end: to }: Range<usize>,
-    order: Vec<usize>,
+    keys: usize,
+    number: impl Fn(usize) -> usize,
     value_bytes: usize,
     pids: &[u32],
 ) -> Result<Outcome, Broken> {
     let meter = Meter::start(pids)?;
-    let mut filling = Filling {
-        next: from,
-        to,
-        order,
-        value_bytes,
-        template: template(BATCH, value_bytes),
-        noise: Noise::new(from as u64),
-        asked: vec![None; CLIENTS],
-        outcome: Outcome::default(),
-    };
-    for n in 0..CLIENTS {
-        filling.ask(n, pool.streams(n));
-    }
-    let mut progress = Instant::now();
-    while filling.asked.iter().any(Option::is_some) {
-        let answers = filling.outcome.latencies.len();
-        pool.turn(progress + ANSWER_MAX, &mut |_, event, streams| filling.on(event, streams))?;
-        if filling.outcome.latencies.len() > answers {
-            progress = Instant::now();
-        } else if progress.elapsed() > ANSWER_MAX {
-            return Err(Broken(format!("writing keys: no response within {ANSWER_MAX:?}")));
+    let (mut txn, mut noise) = (template(BATCH, value_bytes), Noise::new(number(0) as u64));
+    let written = call_all(pool, keys.div_ceil(BATCH), CLIENTS, |call, streams| {
+        let left = call * BATCH..keys;
+        if left.len() < BATCH {
+            txn = template(left.len(), value_bytes);
         }
-        if let Some(failure) = filling.outcome.failure {
-            return Err(Broken(format!("writing keys: {failure}")));
-        }
-    }
-    meter.stop(&mut filling.outcome)?;
-    Ok(filling.outcome)
+        streams.call(TXN, txn.fill(left.map(&number), &mut noise), call as u64);
+    });
+    let mut outcome = written.map_err(|reason| Broken(format!("writing keys: {reason}")))?;
+    meter.stop(&mut outcome)?;
+    Ok(outcome)
 }
 
 fn template(len: usize, value_bytes: usize) -> Template {
     let put = RequestOp { request: Some(Request::RequestPut(put_of(value_bytes))) };
     let request = TxnRequest { success: vec![put; len], ..TxnRequest::default() };
     Template::new(TXN, &request, PREFIX)
-}
-
-#[derive(Debug)]
-struct Filling {
-    next: usize,
-    to: usize,
-    /// The number of the key at each position. Empty if the keys ascend.
-    order: Vec<usize>,
-    value_bytes: usize,
-    template: Template,
-    noise: Noise,
-    /// When each client sent the request that it waits for.
-    asked: Vec<Option<Instant>>,
-    outcome: Outcome,
-}
-
-impl Filling {
-    fn ask(&mut self, n: usize, streams: &mut Streams) {
-        let left = self.to - self.next;
-        if left == 0 {
-            return;
-        }
-        if left < BATCH {
-            self.template = template(left, self.value_bytes);
-        }
-        self.asked[n] = Some(Instant::now());
-        let path = self.template.path;
-        let numbers = (self.next..).map(|at| self.order.get(at).copied().unwrap_or(at));
-        let message = self.template.fill(numbers, &mut self.noise);
-        streams.call(path, message, n as u64);
-        self.next += left.min(BATCH);
-    }
-
-    fn on(&mut self, event: Event<'_>, streams: &mut Streams) {
-        let Event::Ended { token, result } = event else { return };
-        let n = token as usize;
-        let asked = self.asked[n].take().expect("a response belongs to a request");
-        match result {
-            Ok(()) => self.outcome.note(asked.elapsed()),
-            Err(failure) => return self.outcome.fail(failure.to_string()),
-        }
-        self.ask(n, streams);
-    }
 }

@@ -10,7 +10,7 @@ const DIGITS: u8 = 2;
 
 /// The frequencies of times.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Histogram {
+pub(crate) struct Histogram {
     nanoseconds: hdrhistogram::Histogram<u64>,
     longest: Duration,
 }
@@ -24,39 +24,34 @@ impl Default for Histogram {
 
 impl Histogram {
     /// Records a time.
-    pub fn note(&mut self, time: Duration) {
+    pub(crate) fn note(&mut self, time: Duration) {
         self.nanoseconds.saturating_record(time.as_nanos() as u64);
         self.longest = self.longest.max(time);
     }
 
     /// How many times were recorded.
-    pub fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.nanoseconds.len()
     }
 
     /// Whether no time was recorded.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.nanoseconds.is_empty()
     }
 
-    /// The longest recorded time. It is exact.
-    pub fn longest(&self) -> Duration {
-        self.longest
-    }
-
     /// The time that this share of all recorded times does not exceed. Zero if the histogram is
-    /// empty.
-    pub fn quantile(&self, share: f64) -> Duration {
+    /// empty. The longest time, for the share 1, is exact.
+    pub(crate) fn quantile(&self, share: f64) -> Duration {
         Duration::from_nanos(self.nanoseconds.value_at_quantile(share)).min(self.longest)
     }
 
     /// The [quantile](Self::quantile) in milliseconds.
-    pub fn quantile_ms(&self, share: f64) -> f64 {
+    pub(crate) fn quantile_ms(&self, share: f64) -> f64 {
         self.quantile(share).as_secs_f64() * 1_000.0
     }
 
     /// Adds the times of another histogram.
-    pub fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         self.nanoseconds.add(&other.nanoseconds).expect("all histograms have the same limits");
         self.longest = self.longest.max(other.longest);
     }
@@ -75,6 +70,6 @@ mod tests {
         long.note(longest);
         all.merge(&long);
         assert!((50_000..50_500).contains(&all.quantile(0.5).as_micros()));
-        assert_eq!((all.len(), all.longest(), all.quantile(1.0)), (100, longest, longest));
+        assert_eq!((all.len(), all.quantile(1.0)), (100, longest));
     }
 }

@@ -31,167 +31,102 @@ mod servers;
 mod speed;
 
 use std::path::PathBuf;
-use std::thread;
 use std::time::Duration;
 
-use crate::targets::loads::KEYS;
-use crate::targets::table::{Figure, Goal, Table};
-use crate::usage::MachineTime;
-use crate::versus::{Side, attempt};
-use crate::wire::Broken;
+use clap::{ArgAction::Set, Args};
 
+use crate::options::{Choice, minutes, seconds, within};
+use crate::report::Report;
+use crate::runner::{Runner, attempt};
+use crate::side::Tested;
+use crate::targets::loads::KEYS;
+use crate::wire::Broken;
 use database::Database;
-pub use rows::JournalRow;
-use rows::RowResult;
+use rows::JournalRow;
 use servers::{Program, Servers};
 
 /// The largest pool of one kine. Two such pools fit into the database's connections.
-const KINE_CONNECTIONS_MAX: usize = 100;
+const KINE_CONNECTIONS_MAX: u64 = 100;
 
-/// The rows to measure, and how long.
-#[derive(Clone, Debug, Eq, PartialEq)]
+/// Compares etcdd with kine on PostgreSQL, and measures what etcdd costs the database.
+///
+/// Needs integration/setup kine, and 10 GiB in TMPDIR. Takes about five minutes, plus the row long.
+/// Fails if a measurement or a request to etcdd fails, not if a target is missed.
+#[derive(Args, Debug)]
 pub struct Journal {
-    /// The rows, in the order of [`JournalRow::ALL`].
-    pub rows: Vec<JournalRow>,
-    /// How long each load is measured.
-    pub measured: Duration,
-    /// The duration of [`JournalRow::Long`].
-    pub long_run: Duration,
-    /// The program kine. `None` stands for the one that `integration/setup kine` installs.
-    pub kine: Option<PathBuf>,
-    /// How many connections to the database each kine may have.
-    pub kine_connections: usize,
+    #[command(flatten)]
+    tested: Tested,
+    /// The program kine; default: the one that integration/setup installs.
+    #[arg(long)]
+    kine: Option<PathBuf>,
+    /// The size of kine's pool, at most 100.
+    #[arg(long, default_value_t = 20, value_parser = within(1..=KINE_CONNECTIONS_MAX))]
+    kine_connections: usize,
+    /// The measurements; default: all.
+    #[arg(long, value_delimiter = ',', action = Set)]
+    rows: Vec<JournalRow>,
+    /// The duration of each load.
+    #[arg(long, default_value = "8", value_parser = seconds)]
+    seconds: Duration,
+    /// The duration of the row long.
+    #[arg(long, default_value = "30", value_parser = minutes)]
+    minutes: Duration,
 }
 
 impl Journal {
-    /// Measures kine and then the server to test. Passes each part of a Markdown page to `print`
-    /// when it is known. Returns whether all measurements, and all requests to the tested server,
-    /// have succeeded.
-    ///
-    /// # Errors
-    ///
-    /// If kine is needed and missing, if its pool is too large, or if PostgreSQL does not start.
-    pub fn compare(&self, tested: &Side, print: &mut dyn FnMut(&str)) -> Result<bool, Broken> {
-        if self.kine_connections > KINE_CONNECTIONS_MAX {
-            return Err(Broken(format!("kine's pool must not exceed {KINE_CONNECTIONS_MAX}")));
+    /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let (tested, rows) = (self.tested.side()?, JournalRow::selected(&self.rows));
+        let mut sides = vec![(tested.name, Program::Etcdd(tested.server.path))];
+        if rows.iter().any(|row| row.is_compared()) {
+            sides.insert(0, Program::kine(self.kine.as_deref(), self.kine_connections)?);
         }
-        let of_kine: Vec<_> = self.rows.iter().copied().filter(|row| row.is_compared()).collect();
-        let find = || Program::kine(self.kine.as_deref(), self.kine_connections);
-        let kine = (!of_kine.is_empty()).then(find).transpose()?;
+        let (names, programs): (_, Vec<_>) = sides.into_iter().unzip();
         let database = attempt(|| Ok(Database::start()))?;
-        print(&format!(
-            "{} cores, shared by the servers, PostgreSQL {} with a synchronous standby, and a \
-             generator on tonic; {:?} a load; kine has a pool of {}. A ratio above 1 means that \
-             the second server is better.\n\n",
-            thread::available_parallelism().map_or(1, usize::from),
+        let settings = format!(
+            "PostgreSQL {} with a synchronous standby on the same cores; {:?} a load; kine has a \
+             pool of {}; generator: tonic",
             attempt(|| Ok(database.version()))?,
-            self.measured,
+            self.seconds,
             self.kine_connections,
-        ));
-        let start = MachineTime::now();
-        let mut page = Page { table: Table::new(false), notes: String::new(), is_clean: true };
-        let reference = kine.as_ref().map_or("kine", |(name, _)| name.as_str());
-        print(&page.table.heading(reference, &tested.name));
-        if let Some((_, kine)) = &kine {
-            self.run(kine, &database, &of_kine, &mut |row, result| {
-                page.note(row, 0, reference, result);
-            });
-        }
-        let etcdd = Program::Etcdd(tested.server.path.clone());
-        self.run(&etcdd, &database, &self.rows, &mut |row, result| {
-            page.note(row, 1, &tested.name, result);
-            print(&page.table.take(row.name()));
+        );
+        let mut runner = Runner::new(Report::new(names, &settings));
+        runner.turns("journal", &programs, 1, |runner, program| {
+            let mut rows = rows.clone();
+            rows.retain(|row| runner.is_tested() || row.is_compared());
+            self.measure(program, &database, &rows, runner);
+            Ok(())
         });
-        print(&page.notes);
-        print(&MachineTime::now().report_since(start));
-        Ok(page.is_clean)
+        Ok(runner.finish())
     }
 
-    /// Measures rows of one program, and passes each result to `note`.
-    fn run(
+    fn measure(
         &self,
         program: &Program,
         database: &Database,
         rows: &[JournalRow],
-        note: &mut dyn FnMut(JournalRow, Result<RowResult, Broken>),
+        runner: &mut Runner,
     ) {
         let mut filled = None;
         for &row in rows {
             if !row.shares_store() {
                 filled = None;
             }
-            let result = attempt(|| match row {
-                JournalRow::Events => events::measure(program, database, self.measured),
-                JournalRow::Members => costs::members(program, database, self.measured),
-                JournalRow::Idle => costs::idle(program, database, self.measured),
-                JournalRow::Long => long::measure(program, database, self.long_run),
+            let mut measure = || match row {
+                JournalRow::Events => events::measure(program, database, self.seconds),
+                JournalRow::Members => costs::members(program, database, self.seconds),
+                JournalRow::Idle => costs::idle(program, database, self.seconds),
+                JournalRow::Long => long::measure(program, database, self.minutes),
                 JournalRow::Pages | JournalRow::Gets | JournalRow::Put | JournalRow::Updates => {
                     // After a failure, the next row gets a new store.
                     let fill = || Servers::filled(program, database, KEYS);
                     let (servers, objects) = filled.take().map_or_else(fill, Ok)?;
-                    let result = speed::measure(row, &servers, &objects, self.measured)?;
+                    let result = speed::measure(row, &servers, &objects, self.seconds)?;
                     filled = Some((servers, objects));
                     Ok(result)
                 }
-            });
-            note(row, result);
+            };
+            runner.step(&row.name(), |runner| measure().map(|result| result.report(row, runner)));
         }
-    }
-}
-
-/// The table, and the text below it.
-struct Page {
-    table: Table,
-    notes: String,
-    is_clean: bool,
-}
-
-impl Page {
-    /// Adds the result of a server. The server 0 is kine, whose failed requests are only shown.
-    fn note(
-        &mut self,
-        row: JournalRow,
-        server: usize,
-        name: &str,
-        result: Result<RowResult, Broken>,
-    ) {
-        let place = format!("{}, {name}", row.name());
-        match result {
-            Ok(RowResult { mut figures, details, failed, failure }) => {
-                eprintln!("{place}: measured");
-                self.notes += &details;
-                if let Some(reason) = failure {
-                    figures.push(Figure("failed requests", failed as f64, Goal::AtMost(0.0)));
-                    self.notes += &format!("\n{place}: the last failed request: {reason}\n");
-                    self.is_clean &= server == 0;
-                }
-                self.table.note(row.name(), server, figures);
-            }
-            Err(reason) => {
-                eprintln!("{place}: FAILED: {reason}");
-                self.notes += &format!("\nFAILED: {place}: {reason}\n");
-                self.is_clean = false;
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn failed_requests_of_both_servers_are_shown_and_only_those_of_etcdd_fail_the_run() {
-        let mut page = Page { table: Table::new(false), notes: String::new(), is_clean: true };
-        let failing = |failed| {
-            Ok(RowResult { failed, failure: Some("refused".to_owned()), ..RowResult::default() })
-        };
-        page.note(JournalRow::Gets, 0, "kine", failing(200));
-        assert!(
-            page.is_clean && page.notes.contains("gets, kine: the last failed request: refused")
-        );
-        page.note(JournalRow::Gets, 1, "etcdd", failing(100));
-        assert!(!page.is_clean);
-        assert!(page.table.take("gets").starts_with("| gets | failed requests | 200 | 100 |"));
     }
 }

@@ -32,26 +32,27 @@ mod summary;
 mod updates;
 mod watches;
 
-use std::fs;
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
+use clap::Args;
 use integration::{Cluster, Server};
 
-use crate::versus::{FLAGS, Side, reason};
+use crate::options::minutes;
+use crate::runner::{reason, save};
+use crate::side::{ETCD, Side, Tested, names};
 use crate::wire::Broken;
 use clients::{Clients, Measured};
 use samples::{Sample, Samples};
-pub use summary::Summary;
 
 /// Members of each system.
 pub(crate) const MEMBERS: usize = 3;
 
 /// Below this rate there are too few updates to renew the keys of all API servers in time.
-pub const UPDATES_PER_SECOND_MIN: u32 = 10;
+const UPDATES_PER_SECOND_MIN: i64 = 10;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -61,13 +62,59 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often progress is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Sends the load of a Kubernetes control plane to etcdd and to genuine etcd at the same time.
+///
+/// The load has updates, paged lists, 200 watches, leases and compaction, while members restart.
+/// Fails if etcdd loses or repeats an event, loses an acknowledged write, ends a lease too early,
+/// has members with different data, or (after 15 minutes) grows without limit.
+#[derive(Args, Debug)]
+pub struct Kubernetes {
+    #[command(flatten)]
+    tested: Tested,
+    /// The server to compare with, as for versus, or none.
+    #[arg(long, default_value = ETCD)]
+    reference: String,
+    #[command(flatten)]
+    scenario: Scenario,
+    /// The folder for samples.csv, KUBERNETES.md and kubernetes.svg.
+    #[arg(long)]
+    output: PathBuf,
+    /// A second folder for the table and the plot.
+    #[arg(long)]
+    publish: Option<PathBuf>,
+}
+
+impl Kubernetes {
+    /// Runs the benchmark, and prints its report. Returns whether etcdd has kept its guarantees.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let sides = self.tested.after(Some(&*self.reference).filter(|name| *name != "none"))?;
+        let (samples, measured) = run(&sides, self.scenario, &self.output)?;
+        let report = summary::report(names(&sides), self.scenario, &samples, &measured);
+        let picture = picture::draw(&report, &samples, self.scenario.sample_interval());
+        for folder in [&self.output].into_iter().chain(&self.publish) {
+            let mut text =
+                format!("# The load of a Kubernetes control plane\n\n{}", report.markdown());
+            if let Some(picture) = &picture {
+                save(folder, "kubernetes.svg", picture)?;
+                text += "\n![The course of the run](kubernetes.svg)\n";
+            }
+            save(folder, "KUBERNETES.md", &text)?;
+        }
+        println!("{}", report.markdown());
+        Ok(report.meets_targets())
+    }
+}
+
 /// The duration and the rate of the load.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Scenario {
+#[derive(Args, Clone, Copy, Debug, Eq, PartialEq)]
+struct Scenario {
     /// How long the load is measured.
-    pub duration: Duration,
-    /// Transactions per second, not below [`UPDATES_PER_SECOND_MIN`].
-    pub updates_per_second: u32,
+    #[arg(long = "minutes", value_name = "MINUTES", default_value = "30", value_parser = minutes)]
+    duration: Duration,
+    /// Transactions per second.
+    #[arg(long, default_value_t = 500)]
+    #[arg(value_parser = clap::value_parser!(u32).range(UPDATES_PER_SECOND_MIN..))]
+    updates_per_second: u32,
 }
 
 /// Short runs have shorter intervals, so that they also contain restarts and compactions.
@@ -116,10 +163,15 @@ type Threads<'a> =
 /// # Errors
 ///
 /// If files cannot be written, or a system fails before the measurement begins.
-pub fn run(sides: &[Side], scenario: Scenario, folder: &Path) -> io::Result<Summary> {
+fn run(
+    sides: &[Side],
+    scenario: Scenario,
+    folder: &Path,
+) -> io::Result<(Vec<Sample>, Vec<Measured>)> {
     fs::create_dir_all(folder)?;
-    let names: Vec<String> = sides.iter().map(|side| side.name.clone()).collect();
+    let names = names(sides);
     let mut samples = Samples::create(&folder.join("samples.csv"), names.clone())?;
+    let start = |side: &Side| side.start_at(&[], MEMBERS, &[progress_flag(&side.server)]);
     let mut clusters: Vec<Cluster> = sides.iter().map(start).collect();
     let (news_sender, news) = mpsc::channel();
     let measured = thread::scope(|scope| -> io::Result<Vec<Measured>> {
@@ -153,16 +205,7 @@ pub fn run(sides: &[Side], scenario: Scenario, folder: &Path) -> io::Result<Summ
         Ok(threads.into_iter().map(join).collect())
     })?;
     samples.flush()?;
-    Ok(Summary::new(names, scenario, samples.all, measured))
-}
-
-fn start(side: &Side) -> Cluster {
-    let own = side.flags.iter().map(String::as_str);
-    let flags: Vec<&str> =
-        FLAGS.into_iter().chain([progress_flag(&side.server)]).chain(own).collect();
-    let mut cluster = Cluster::start_of(&side.server, MEMBERS, &flags);
-    cluster.leader();
-    cluster
+    Ok((samples.all, measured))
 }
 
 /// The flag for a progress notification every five seconds, which Kubernetes recommends. etcd has

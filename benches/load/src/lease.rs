@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 
 use crate::closed::Amount;
+use crate::fill::call_all;
 use crate::message::number_of;
 use crate::outcome::{Meter, Outcome};
 use crate::pool::Pool;
-use crate::wire::{Broken, Event, Failure, StreamId, Streams, framed};
+use crate::wire::{Broken, Event, StreamId, Streams, framed};
 
 pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -23,7 +24,7 @@ const FIRST_ID: i64 = 1_000_000;
 /// How many grants wait for a response at the same time.
 const GRANTS: usize = 100;
 
-/// How long to wait for all grants, and for the last responses.
+/// How long to wait for the last responses.
 const TAIL_MAX: Duration = Duration::from_secs(60);
 
 /// Grants leases and keeps them alive. Each connection has an equal share of the leases, and one
@@ -33,14 +34,14 @@ const TAIL_MAX: Duration = Duration::from_secs(60);
 /// # Errors
 ///
 /// If a connection or a stream breaks, or a lease cannot be granted.
-pub fn keep_alives(
+pub(crate) fn keep_alives(
     pool: &mut Pool,
     leases: usize,
     amount: Amount,
     pids: &[u32],
 ) -> Result<Outcome, Broken> {
-    let mut keeping = Keeping::new(leases, pool.connections(), amount);
-    keeping.grant_all(pool, leases)?;
+    let mut keeping = Keeping::new(leases, pool.connections());
+    grant_all(pool, leases)?;
     keeping.begin = Instant::now() + amount.warmup;
     keeping.end = keeping.begin + amount.measured;
     keeping.start(pool, amount.clients);
@@ -50,6 +51,15 @@ pub fn keep_alives(
     meter.stop(&mut keeping.outcome)?;
     keeping.pump(pool, keeping.end + TAIL_MAX)?;
     Ok(keeping.outcome)
+}
+
+fn grant_all(pool: &mut Pool, leases: usize) -> Result<(), Broken> {
+    let grant = |number: usize, streams: &mut Streams| {
+        let request = LeaseGrantRequest { id: FIRST_ID + number as i64, ttl: TTL_SECONDS };
+        streams.call(GRANT, &framed(&request), number as u64);
+    };
+    let granted = call_all(pool, leases, GRANTS, grant);
+    granted.map(drop).map_err(|reason| Broken(format!("cannot grant a lease: {reason}")))
 }
 
 /// The leases of one connection.
@@ -67,7 +77,6 @@ struct Keeper {
 #[derive(Debug)]
 struct Keeping {
     keepers: Vec<Keeper>,
-    granted: usize,
     begin: Instant,
     end: Instant,
     outcome: Outcome,
@@ -75,7 +84,7 @@ struct Keeping {
 }
 
 impl Keeping {
-    fn new(leases: usize, connections: usize, amount: Amount) -> Self {
+    fn new(leases: usize, connections: usize) -> Self {
         assert!(leases >= connections, "{leases} leases are too few for {connections} connections");
         let request = |id: usize| framed(&LeaseKeepAliveRequest { id: FIRST_ID + id as i64 });
         let keeper = |first: usize| Keeper {
@@ -84,44 +93,8 @@ impl Keeping {
             next: 0,
             asked: VecDeque::new(),
         };
-        let end = Instant::now() + amount.warmup + amount.measured;
-        Self {
-            keepers: (0..connections).map(keeper).collect(),
-            granted: 0,
-            begin: end,
-            end,
-            outcome: Outcome::default(),
-            broken: None,
-        }
-    }
-
-    fn grant_all(&mut self, pool: &mut Pool, leases: usize) -> Result<(), Broken> {
-        let deadline = Instant::now() + TAIL_MAX;
-        let mut asked = 0;
-        while self.granted < leases {
-            while asked < leases && asked < self.granted + GRANTS {
-                let id = FIRST_ID + asked as i64;
-                let request = framed(&LeaseGrantRequest { id, ttl: TTL_SECONDS });
-                pool.streams(asked).call(GRANT, &request, 0);
-                asked += 1;
-            }
-            pool.turn(deadline, &mut |_, event, _| match event {
-                Event::Ended { result: Ok(()), .. } => self.granted += 1,
-                Event::Ended { result: Err(failure), .. } => self.fail(&failure),
-                Event::Message { .. } => {}
-            })?;
-            self.broken.take().map_or(Ok(()), Err)?;
-            if Instant::now() > deadline {
-                let granted = self.granted;
-                let reason = format!("only {granted} of {leases} leases granted in {TAIL_MAX:?}");
-                return Err(Broken(reason));
-            }
-        }
-        Ok(())
-    }
-
-    fn fail(&mut self, failure: &Failure) {
-        self.broken = Some(Broken(format!("cannot grant a lease: {failure}")));
+        let (keepers, now) = ((0..connections).map(keeper).collect(), Instant::now());
+        Self { keepers, begin: now, end: now, outcome: Outcome::default(), broken: None }
     }
 
     fn start(&mut self, pool: &mut Pool, at_a_time: usize) {
@@ -148,7 +121,7 @@ impl Keeping {
     fn pump(&mut self, pool: &mut Pool, until: Instant) -> Result<(), Broken> {
         let waits = |keeper: &Keeper| !keeper.asked.is_empty();
         while Instant::now() < until && self.keepers.iter().any(waits) {
-            pool.turn(until, &mut |_, event, streams| self.on(event, streams))?;
+            pool.turn(until, &mut |event, streams| self.on(event, streams))?;
             self.broken.take().map_or(Ok(()), Err)?;
         }
         Ok(())

@@ -11,30 +11,18 @@
 //! shows the compiler which code is used most.
 //!
 //! ```text
-//!   versus ──► integration::Cluster     new members for every stage of every round
-//!      ├─────► run, fill, watch, …      clients and their requests
-//!      │          ├──► Pool ──► wire    a few connections and one thread for all clients
-//!      │          └──► Usage            /proc, before and after the measurement
-//!      └─────► Recorder ──► Report      medians as a table, JSON and plots, after every step
-//!
-//!   matrix ──► versus, one combination of parts at a time ──► cells, table, page
-//!
-//!   kubernetes ──► all clusters at the same time ──► samples, Report, plot
-//!
-//!   failover ──► a new cluster and a fault in every round ──► table, JSON, plot
-//!
-//!   targets ──► four clusters for each server, two for the floor ──► ordinary, paced ──► table
-//!
-//!   neighbours ──► a new cluster for each kind ──► greedy (wire), quiet (paced) ──► table
-//!
-//!   journal ──► one PostgreSQL; kine, then etcdd ──► ordinary, paced, its counters ──► table
+//!   a benchmark ──► Runner ──► Report       turns and rounds; medians, ranges, ratios, targets
+//!      ├──► Side ──► integration::Cluster   new members of a server
+//!      ├──► closed, fill, watch, …          clients on `wire`: one thread and a few connections
+//!      ├──► ordinary, paced                 clients on `tonic`
+//!      └──► Usage                           /proc, before and after the measurement
 //! ```
 //!
 //! # Invariants
 //!
 //! - The generator shares the machine with the servers, so reports contain its CPU time.
-//!   [`Generator::Wire`] uses one thread and a few microseconds for each request.
-//!   [`Generator::Tonic`] costs as much as the client of an application.
+//!   The client `wire` uses one thread and a few microseconds for each request.
+//!   The one on `tonic` costs as much as the client of an application.
 //! - Each measurement has a start and an end. It counts the requests that end between the two, and
 //!   the CPU time that the servers use between the two.
 //! - A request that fails, or whose response lacks the expected keys, is counted as a failure. Its
@@ -43,11 +31,14 @@
 //!
 //! # Where to start
 //!
-//! [`Load`], then [`run`]. The module `wire` explains how requests are sent at a low cost.
+//! [`checks`] is the shortest benchmark. Each one is a struct whose fields are its flags. Its `run`
+//! returns an error if the benchmark cannot run, and lists failed measurements in the report. The
+//! module `wire` explains how requests are sent at a low cost.
 
 pub mod checks;
 mod closed;
 pub mod failover;
+mod figure;
 mod fill;
 pub mod growth;
 mod histogram;
@@ -56,9 +47,9 @@ pub mod kubernetes;
 mod lease;
 mod link;
 pub mod matrix;
-mod measure;
 mod message;
 pub mod neighbours;
+mod options;
 mod ordinary;
 mod outcome;
 mod pace;
@@ -67,9 +58,11 @@ mod plan;
 mod plot;
 mod pool;
 pub mod proxy;
-mod recorder;
 mod report;
 mod request;
+mod runner;
+mod side;
+pub mod single;
 pub mod snapshot;
 pub mod targets;
 pub mod training;
@@ -80,19 +73,4 @@ pub mod versus;
 mod watch;
 mod wire;
 
-pub use closed::{Amount, run};
-pub use fill::fill;
-pub use histogram::Histogram;
-pub use lease::keep_alives;
-pub use link::{Link, Weather};
-pub use measure::Measure;
-pub use outcome::Outcome;
-pub use plan::{Generator, Plan, Trial};
-pub use pool::Pool;
-pub use recorder::Recorder;
-pub use report::{Report, Sample};
-pub use request::Load;
-pub use upkeep::{Phase, Steady, Upkeep, upkeep};
-pub use usage::Usage;
-pub use watch::{Watching, watch};
 pub use wire::Broken;

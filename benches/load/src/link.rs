@@ -25,24 +25,25 @@ use tun::{Configuration, Device};
 
 /// Packet loss and delay between members.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Weather {
+pub(crate) struct Weather {
     /// The percentage of packets that are lost, in each direction.
-    pub lost_percent: u32,
+    pub(crate) lost_percent: u32,
     /// The delay of a packet, in each direction.
-    pub delay: Duration,
+    pub(crate) delay: Duration,
     /// The seed for the choice of lost packets.
-    pub seed: u64,
+    pub(crate) seed: u64,
 }
 
 impl Weather {
     /// 2 % packet loss and a round trip of 50 ms.
-    pub const BAD: Self = Self { lost_percent: 2, delay: Duration::from_millis(25), seed: 2_024 };
+    pub(crate) const BAD: Self =
+        Self { lost_percent: 2, delay: Duration::from_millis(25), seed: 2_024 };
 }
 
 /// Networks for the members of a cluster. Dropping it removes them. All processes in them must have
 /// ended before.
 #[derive(Debug)]
-pub struct Link {
+pub(crate) struct Link {
     /// The number of the first network. Names and addresses are made from these numbers.
     first: usize,
     places: Vec<MemberNetwork>,
@@ -66,7 +67,7 @@ impl Link {
     /// # Errors
     ///
     /// If one of them is missing.
-    pub fn make(members: usize, weather: Weather) -> io::Result<Self> {
+    pub(crate) fn make(members: usize, weather: Weather) -> io::Result<Self> {
         Self::make_from(0, members, weather)
     }
 
@@ -92,7 +93,7 @@ impl Link {
     }
 
     /// The network and the addresses of each member.
-    pub fn places(&self) -> &[MemberNetwork] {
+    pub(crate) fn places(&self) -> &[MemberNetwork] {
         &self.places
     }
 

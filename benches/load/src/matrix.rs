@@ -1,29 +1,28 @@
 //! Compares combinations of parts. Most of them differ from the default combination in one part. A
-//! few others are common wishes of users. [`Extent::Durable`] has all durable ones instead.
+//! few others are common wishes of users. `--durable` has all durable ones instead.
 //!
 //! A *cell* is one combination with a certain number of members. Each cell is measured separately
 //! and stored in its own file. A run skips the cells whose files exist, so it continues after an
 //! abort. To measure a cell again, remove its file.
 
 mod cell;
-mod page;
+mod output;
 mod parts;
-mod table;
 
-use std::fs;
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
-use integration::Server;
+use clap::{ArgAction::Set, Args, ValueEnum};
 
-pub use self::cell::Cell;
-pub use self::parts::{Combination, combinations};
-
+use self::cell::Cell;
+use self::parts::{Combination, combinations};
 use crate::link::Weather;
 use crate::plan::{Generator, Plan, Trial};
-use crate::recorder::{Recorder, write_whole};
-use crate::versus::{Side, compare};
+use crate::report::{Report, about};
+use crate::runner::save;
+use crate::side::{Side, Tested};
+use crate::wire::Broken;
 
 /// The CPU time of an ordinary client would hide the differences between parts.
 const GENERATOR: Generator = Generator::Wire;
@@ -34,9 +33,56 @@ const KEYS_OF_ENGINES: usize = 10_000_000;
 /// How many members the cells have that compare transports.
 const PEER_MEMBERS: usize = 3;
 
+/// Compares etcdd with each log, engine, transport and consensus in place of the default one.
+///
+/// The server needs all parts. Run the command again to continue after an abort.
+#[derive(Args, Debug)]
+#[command(after_help = durations())]
+pub struct MatrixOptions {
+    #[command(flatten)]
+    tested: Tested,
+    /// Only combinations with one of these words in their names.
+    #[arg(long, value_delimiter = ',', action = Set)]
+    only: Vec<String>,
+    /// Fewer loads, shorter, with fewer keys.
+    #[arg(long)]
+    quick: bool,
+    /// With --quick: also every engine with 10,000,000 keys.
+    #[arg(long, requires = "quick")]
+    many_keys: bool,
+    /// Every durable log with every engine and transport, relative to the first, in durable.md.
+    #[arg(long, conflicts_with_all = ["quick", "many_keys"])]
+    durable: bool,
+    /// The folder for matrix.md, matrix.json, matrix.html and a file for each combination.
+    #[arg(long)]
+    output: PathBuf,
+}
+
+impl MatrixOptions {
+    /// Runs the benchmark, and prints the path of its table. Returns whether nothing has failed.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let extent = match self {
+            Self { durable: true, .. } => Extent::Durable,
+            Self { many_keys: true, .. } => Extent::LookAndManyKeys,
+            Self { quick: true, .. } => Extent::Look,
+            _ => Extent::Whole,
+        };
+        let matrix = Matrix::new(extent, &self.only.iter().map(String::as_str).collect::<Vec<_>>());
+        let cells = matrix.run(&self.tested.side()?, &self.output)?;
+        println!("{}", self.output.join(matrix.table_file()).display());
+        Ok(cells.iter().all(|cell| cell.failures.is_empty()))
+    }
+}
+
+fn durations() -> String {
+    let extents = [Extent::Whole, Extent::Look, Extent::Durable];
+    let [whole, look, durable] = extents.map(|extent| about(Matrix::new(extent, &[]).estimate()));
+    format!("On two cores this takes {whole}, with --quick {look}, with --durable {durable}.")
+}
+
 /// The size of a run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Extent {
+enum Extent {
     /// Fewer loads, shorter, with fewer keys: some minutes.
     Look,
     /// Like [`Look`](Self::Look), and every engine with 10 million keys.
@@ -49,7 +95,7 @@ pub enum Extent {
 
 /// The combinations to compare, with their measurements.
 #[derive(Clone, Debug)]
-pub struct Matrix {
+struct Matrix {
     extent: Extent,
     /// The settings that the plans of all cells begin with.
     plan: Plan,
@@ -60,7 +106,7 @@ pub struct Matrix {
 impl Matrix {
     /// Chooses the cells for an extent. If there are `words`, only cells whose names contain one of
     /// them.
-    pub fn new(extent: Extent, words: &[&str]) -> Self {
+    fn new(extent: Extent, words: &[&str]) -> Self {
         let plan = match extent {
             Extent::Look | Extent::LookAndManyKeys => quick(),
             Extent::Whole => full(),
@@ -97,12 +143,12 @@ impl Matrix {
     }
 
     /// The approximate duration of all cells on two cores.
-    pub fn estimate(&self) -> Duration {
+    fn estimate(&self) -> Duration {
         self.cells.iter().map(|(.., plan)| plan.estimate(1)).sum()
     }
 
     /// The name of the file with the Markdown table.
-    pub fn table_file(&self) -> &'static str {
+    fn table_file(&self) -> &'static str {
         if self.extent == Extent::Durable { "durable.md" } else { "matrix.md" }
     }
 
@@ -112,35 +158,31 @@ impl Matrix {
     /// # Errors
     ///
     /// If the folder cannot be read or written, or the file of a cell is malformed.
-    pub fn run(&self, server: &Server, folder: &Path) -> io::Result<Vec<Cell>> {
+    fn run(&self, side: &Side, folder: &Path) -> io::Result<Vec<Cell>> {
         // Cells with the same name have fewer loads in this extent.
         let kept = folder.join(if self.extent == Extent::Durable { "durable" } else { "cells" });
         fs::create_dir_all(&kept)?;
-        let (mut done, mut pace) = (Vec::new(), Pace::default());
+        let mut done = Vec::new();
+        // The estimated and the actual duration of the measured cells improve the next estimates.
+        let (mut guessed, mut taken) = (Duration::ZERO, Duration::ZERO);
         for (position, (combination, members, plan)) in self.cells.iter().enumerate() {
             let name = cell::name(*combination, *members, plan);
-            let left = self.cells[position..].iter().map(|(.., plan)| plan.estimate(1)).sum();
-            eprintln!(
-                "cell {} of {}, about {} minutes left: {name}",
-                position + 1,
-                self.cells.len(),
-                pace.of(left).as_secs().div_ceil(60)
-            );
+            let left: Duration = self.cells[position..].iter().map(|cell| cell.2.estimate(1)).sum();
+            let pace = if guessed.is_zero() { 1.0 } else { taken.div_duration_f64(guessed) };
+            let left = about(left.mul_f64(pace));
+            eprintln!("cell {} of {}, {left} left: {name}", position + 1, self.cells.len());
             let file = format!("{name}.json");
-            let found = match fs::read_to_string(kept.join(&file)) {
-                Ok(text) => Some(Cell::read(&text).map_err(io::Error::other)?),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-                Err(error) => return Err(error),
-            };
-            let cell = match found {
-                Some(cell) => cell,
-                None => {
+            let cell = match fs::read_to_string(kept.join(&file)) {
+                Ok(text) => Cell::read(&text).map_err(io::Error::other)?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     let began = Instant::now();
-                    let cell = measure(server, *combination, *members, plan);
-                    pace.add(plan.estimate(1), began.elapsed());
-                    write_whole(&kept, &file, &cell.write())?;
+                    let cell = Cell::measure(side, *combination, plan);
+                    guessed += plan.estimate(1);
+                    taken += began.elapsed();
+                    save(&kept, &file, &cell.write())?;
                     cell
                 }
+                Err(error) => return Err(error),
             };
             done.push(cell);
             self.show(&done, folder)?;
@@ -150,54 +192,18 @@ impl Matrix {
 
     fn show(&self, cells: &[Cell], folder: &Path) -> io::Result<()> {
         if self.extent == Extent::Durable {
-            return write_whole(folder, self.table_file(), &table::by_combination(cells));
+            return save(folder, self.table_file(), &output::by_combination(cells));
         }
-        let conditions = self.plan.report(&[]).conditions;
-        write_whole(folder, self.table_file(), &table::markdown(cells, &conditions))?;
-        write_whole(folder, "matrix.json", &table::json(cells, &conditions))?;
-        write_whole(folder, "matrix.html", &page::html(cells, &conditions))
+        let conditions = Report::new(Vec::new(), &self.plan.settings()).conditions;
+        save(folder, self.table_file(), &output::markdown(cells, &conditions))?;
+        save(folder, "matrix.json", &output::json(cells, &conditions))?;
+        save(folder, "matrix.html", &output::html(cells, &conditions))
     }
-}
-
-/// Compares the estimated with the actual duration, to improve the next estimates.
-#[derive(Default)]
-struct Pace {
-    guessed: Duration,
-    taken: Duration,
-}
-
-impl Pace {
-    fn add(&mut self, guessed: Duration, taken: Duration) {
-        self.guessed += guessed;
-        self.taken += taken;
-    }
-
-    fn of(&self, guess: Duration) -> Duration {
-        if self.guessed.is_zero() {
-            return guess;
-        }
-        guess.mul_f64(self.taken.as_secs_f64() / self.guessed.as_secs_f64())
-    }
-}
-
-fn measure(server: &Server, combination: Combination, members: usize, plan: &Plan) -> Cell {
-    let side = Side {
-        name: combination.name(),
-        server: server.clone(),
-        flags: combination.flags(),
-        authenticated: false,
-    };
-    let sides = [side];
-    let mut recorder = Recorder::new(plan.report(&sides), None, plan.estimate(1));
-    compare(&sides, plan, &mut recorder);
-    Cell::of(combination, members, plan, recorder.into_report())
 }
 
 fn full() -> Plan {
-    let mut trials = Trial::ALL.to_vec();
-    trials.extend(Trial::OF_PARTS);
     Plan {
-        trials,
+        trials: Trial::value_variants().to_vec(),
         rounds: 1,
         measured: Duration::from_secs(5),
         generator: GENERATOR,

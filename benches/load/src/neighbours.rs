@@ -6,30 +6,30 @@
 //! interface. The greedy clients connect from 127.0.0.2, and are another user if there are users.
 
 mod greedy;
-mod table;
+mod measurement;
 
 use std::time::{Duration, Instant};
 use std::{array, thread};
 
+use clap::{ArgAction::Set, Args};
 use integration::Cluster;
 use proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 
 use crate::fill::fill;
 use crate::lease::GRANT;
+use crate::options::{Choice, seconds, within};
 use crate::ordinary::{Destination, Stub};
 use crate::pace::Stop;
-use crate::paced;
 use crate::pool::Pool;
-use crate::report::plural;
-use crate::request::{Cursor, Load};
+use crate::report::{Report, plural};
+use crate::request::{Cursor, Load, VALUE_BYTES};
+use crate::runner::Runner;
+use crate::side::{ETCD, Side, Tested, leader_first, names, pids};
 use crate::usage::peak_resident;
-use crate::users;
-use crate::versus::{Side, VALUE_BYTES, attempt, leader_first, pids, start};
 use crate::wire::{Broken, framed};
-
-use greedy::KEYS;
-pub use greedy::Kind;
-use table::{LIMIT_MIB, Measurement, QUIET_REQUESTS};
+use crate::{paced, users};
+use greedy::{KEYS, Kind};
+use measurement::{LIMIT_MIB, Measurement, QUIET_REQUESTS};
 
 /// The quiet client's requests per second. Five seconds give ten requests above the p99.
 const QUIET_RATE: u32 = 200;
@@ -52,69 +52,55 @@ const RESIDENT_BYTES_MAX: u64 = 6 << 30;
 /// How often the memory is read. A server allocates less than 100 MiB in this time.
 const SAMPLE_EVERY: Duration = Duration::from_millis(20);
 
-/// The greedy clients to measure, and how long.
-#[derive(Clone, Debug, Eq, PartialEq)]
+/// Measures a quiet client beside each kind of greedy one, in about three minutes.
+///
+/// etcdd has 512 MiB. Fails if the quiet client has errors, a p99 above that of the reference, or
+/// one above 50 ms beside a single kind, or if a member exceeds its memory.
+#[derive(Args, Debug)]
 pub struct Neighbours {
-    /// The kinds of greedy clients.
-    pub kinds: Vec<Kind>,
+    #[command(flatten)]
+    tested: Tested,
+    /// The server to compare with, as for versus.
+    #[arg(long, default_value = ETCD)]
+    reference: String,
+    /// Leave out the reference.
+    #[arg(long)]
+    alone: bool,
+    /// The kinds of greedy clients; default: all.
+    #[arg(long, value_delimiter = ',', action = Set)]
+    kinds: Vec<Kind>,
     /// The size of the cluster.
-    pub members: usize,
-    /// How long each kind runs.
-    pub measured: Duration,
+    #[arg(long, default_value_t = 1, value_parser = within(1..))]
+    members: usize,
+    /// The duration of each kind.
+    #[arg(long, default_value = "5", value_parser = seconds)]
+    seconds: Duration,
 }
 
 impl Neighbours {
-    /// Measures both servers beside each kind. Passes each part of a Markdown table to `print` when
-    /// it is known. Returns whether the tested server has met all goals.
-    pub fn compare(
-        &self,
-        reference: Option<&Side>,
-        tested: &Side,
-        print: &mut dyn FnMut(&str),
-    ) -> bool {
-        let mut tested = tested.clone();
-        if tested.server.is_etcdd() {
+    /// Runs the benchmark, and prints its report. Returns whether all targets are met.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let mut sides = self.tested.after((!self.alone).then_some(&*self.reference))?;
+        if let Some(tested) = sides.last_mut().filter(|side| side.server.is_etcdd()) {
             tested.flags.push(format!("--memory-limit={LIMIT_MIB}MiB"));
         }
-        print(&format!(
-            "{} with {KEYS} keys; {QUIET_RATE} quiet requests a second for {:?}.\n\n",
-            plural(self.members, "member"),
-            self.measured,
-        ));
-        print(&table::heading());
-        let (mut is_good, mut notes) = (true, Vec::new());
-        for &kind in &self.kinds {
-            let mut measure = |side: &Side| {
-                let result = attempt(|| self.measure(side, kind));
-                let found = match &result {
-                    Ok(result) => result.notes(),
-                    Err(reason) => vec![format!("FAILED: {reason}")],
-                };
-                let place = format!("{}, {}", kind.name(), side.name);
-                notes.extend(found.iter().map(|note| format!("- {place}: {note}\n")));
-                is_good &= result.is_ok();
-                result.ok()
-            };
-            let other = reference.and_then(&mut measure);
-            if let Some((side, other)) = reference.zip(other.as_ref()) {
-                print(&other.line(kind, &side.name, [None; 3]));
-            }
-            if let Some(own) = measure(&tested) {
-                // Without a greedy client, the order of two short latencies says nothing.
-                let goals = own.goals(kind, other.as_ref().filter(|_| kind != Kind::Absent));
-                is_good &= own.quiet.failed == 0 && !goals.contains(&Some(false));
-                print(&own.line(kind, &tested.name, goals));
-            }
+        let (size, time) = (plural(self.members, "member"), self.seconds);
+        let settings =
+            format!("{size} with {KEYS} keys; {QUIET_RATE} quiet requests a second for {time:?}");
+        let mut runner = Runner::new(Report::new(names(&sides), &settings));
+        for kind in Kind::selected(&self.kinds) {
+            runner.turns(&kind.name(), &sides, 1, |runner, side| {
+                self.measure(side, kind).map(|measurement| measurement.report(kind, runner))
+            });
         }
-        print(&format!("\n{}", notes.concat()));
-        is_good
+        Ok(runner.finish() && runner.report.meets_targets())
     }
 
     fn measure(&self, side: &Side, kind: Kind) -> Result<Measurement, Broken> {
-        let mut cluster = start(side, self.members);
+        let mut cluster = side.start(self.members);
         let leader = leader_first(&mut cluster).swap_remove(0);
         let (quiet, token) = prepare(&leader, kind)?;
-        let stop = Stop::after(WARMUP + self.measured);
+        let stop = Stop::after(WARMUP + self.seconds);
         let (leader, token, stop) = (&leader, token.as_deref(), &stop);
         thread::scope(|scope| {
             let quiet = scope.spawn(|| paced::run(&quiet, QUIET_RATE, stop, ask_quietly));
@@ -125,7 +111,7 @@ impl Neighbours {
             // Requests that the greedy clients leave behind can still raise the memory.
             let is_over = || stop.is_reached() && quiet.is_finished();
             let memory = watch_memory(&mut cluster, stop, is_over);
-            let measured = self.measured.min(began.elapsed());
+            let measured = self.seconds.min(began.elapsed());
             stop.now();
             let greedy = greedy.into_iter().map(|client| {
                 client.join().unwrap_or_else(|_| Err(Broken("a client has panicked".to_owned())))
@@ -155,8 +141,7 @@ fn prepare(leader: &str, kind: Kind) -> Result<(Destination, Option<String>), Br
     let endpoints = vec![leader.to_owned()];
     let mut pool = Pool::open(&endpoints, 1)?;
     fill(&mut pool, 0, KEYS, VALUE_BYTES, &[])?;
-    let granted = pool.ask(GRANT, &framed(&LEASE), GRANT_MAX);
-    granted.map_err(|failure| Broken(format!("{GRANT}: {failure}")))?;
+    pool.ask(GRANT, &framed(&LEASE), GRANT_MAX)?;
     let (mut token, mut greedy) = (None, None);
     if kind.clients().contains(&Kind::Logins) {
         let root = users::enable(&mut pool)?;

@@ -30,6 +30,7 @@ use crate::closed::{Amount, TAIL_MAX};
 use crate::message::{Noise, key};
 use crate::outcome::{Meter, Outcome};
 use crate::request::{Cursor, LACKS_KEYS, Load, MIX_PUTS, PREFIX, put_if_exists, range_from};
+use crate::usage::cores;
 use crate::wire::Broken;
 
 /// The timeout for opening a connection. The servers run on this machine.
@@ -205,7 +206,7 @@ pub(crate) fn run_askers<A: Asker>(
 ) -> Result<Outcome, Broken> {
     LazyLock::force(&NOISE);
     let connections = destination.connections.min(amount.clients).max(1);
-    let threads = thread::available_parallelism().map_or(1, usize::from).min(connections);
+    let threads = cores().min(connections);
     let begin = Instant::now() + amount.warmup;
     let end = begin + amount.measured;
     let crowd = Crowd { clients: amount.clients, connections, threads, begin, end };

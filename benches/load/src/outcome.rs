@@ -5,44 +5,62 @@ use std::time::{Duration, Instant};
 
 use crate::histogram::Histogram;
 use crate::usage::{Usage, own_cpu};
+use crate::wire::Broken;
 
 /// The result of a load.
 ///
 /// The *measured time* excludes the warm-up before it and the wait for the last responses.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     /// Responses received in the measured time.
-    pub answered: u64,
+    pub(crate) answered: u64,
     /// All responses received, including those outside the measured time.
-    pub answered_ever: u64,
+    pub(crate) answered_ever: u64,
     /// Latencies of the measured responses.
-    pub latencies: Histogram,
+    pub(crate) latencies: Histogram,
     /// All failed requests, including those outside the measured time.
-    pub failed: u64,
+    pub(crate) failed: u64,
     /// The reason of the last failure.
-    pub failure: Option<String>,
+    pub(crate) failure: Option<String>,
     /// Length of the measured time.
-    pub measured: Duration,
+    pub(crate) measured: Duration,
     /// Resources that the servers used in the measured time.
-    pub servers: Usage,
+    pub(crate) servers: Usage,
     /// CPU time of this process in the measured time.
-    pub own_cpu: Duration,
+    pub(crate) own_cpu: Duration,
 }
 
 impl Outcome {
     /// Responses per second.
-    pub fn per_second(&self) -> f64 {
+    pub(crate) fn per_second(&self) -> f64 {
         self.answered as f64 / self.measured.as_secs_f64()
     }
 
     /// The servers' CPU seconds per thousand responses.
-    pub fn cpu_per_thousand(&self) -> f64 {
+    pub(crate) fn cpu_per_thousand(&self) -> f64 {
         self.servers.cpu_seconds * 1_000.0 / self.answered as f64
     }
 
     /// This process's CPU microseconds per response.
-    pub fn own_cpu_us(&self) -> f64 {
+    pub(crate) fn own_cpu_us(&self) -> f64 {
         self.own_cpu.as_secs_f64() * 1e6 / self.answered as f64
+    }
+
+    /// This outcome, or an error if it has no response.
+    pub(crate) fn require_answers(self) -> Result<Self, Broken> {
+        if self.answered > 0 {
+            return Ok(self);
+        }
+        Err(Broken(format!(
+            "no response in the measured time. {}",
+            self.failure.unwrap_or_default()
+        )))
+    }
+
+    /// This outcome, or an error if a request has failed.
+    pub(crate) fn require_success(&self) -> Result<&Self, Broken> {
+        let Some(reason) = &self.failure else { return Ok(self) };
+        Err(Broken(format!("{} failed requests, the last one with: {reason}", self.failed)))
     }
 
     /// Counts a response in the measured time, with its latency.

@@ -122,8 +122,11 @@ mod tests {
             },
         ];
         let first = outcome(&requests, start..start + second);
-        assert_eq!((first.answered, first.failed, first.latencies.longest()), (1, 0, second * 5));
+        assert_eq!(
+            (first.answered, first.failed, first.latencies.quantile(1.0)),
+            (1, 0, second * 5)
+        );
         let rest = outcome(&requests, start + second..);
-        assert_eq!((rest.answered, rest.failed, rest.latencies.longest()), (1, 1, second * 2));
+        assert_eq!((rest.answered, rest.failed, rest.latencies.quantile(1.0)), (1, 1, second * 2));
     }
 }

@@ -3,11 +3,16 @@
 
 use std::time::Duration;
 
+use clap::ValueEnum;
+
 use crate::link::Weather;
+use crate::options::Choice;
+use crate::report::plural;
+use crate::request::VALUE_BYTES;
 
 /// A measurement that can be chosen by name.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Trial {
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, ValueEnum)]
+pub(crate) enum Trial {
     /// Memory of members that have only been started.
     Idle,
     /// Pages of 500 keys.
@@ -21,6 +26,7 @@ pub enum Trial {
     /// Puts of 256 bytes.
     Put,
     /// Puts of 1 KiB.
+    #[value(name = "put-1k")]
     Put1k,
     /// Nine gets for each put.
     Mix,
@@ -31,6 +37,7 @@ pub enum Trial {
     /// Latency of events for 1,000 watchers.
     FanOut,
     /// Latency of events for 10,000 watchers.
+    #[value(name = "fan-out-10k")]
     FanOut10k,
     /// Keep-alives of leases.
     Lease,
@@ -78,82 +85,43 @@ impl Stage {
 }
 
 impl Trial {
-    /// The trials that make sense for any server, in the order in which they run.
-    pub const ALL: [Self; 16] = [
-        Self::Idle,
-        Self::Page,
-        Self::Range,
-        Self::Get,
-        Self::SerializableGet,
-        Self::Put,
-        Self::Put1k,
-        Self::Mix,
-        Self::Txn,
-        Self::Watch,
-        Self::FanOut,
-        Self::FanOut10k,
-        Self::Lease,
-        Self::Maintenance,
-        Self::Million,
-        Self::Restart,
-    ];
-
     /// The trials that run by default.
-    pub const USUAL: [Self; 6] =
+    pub(crate) const USUAL: [Self; 6] =
         [Self::Idle, Self::Page, Self::Get, Self::Put, Self::Million, Self::Restart];
 
-    /// Additional trials that compare the parts of etcdd.
-    pub const OF_PARTS: [Self; 2] = [Self::Unsynced, Self::Join];
+    /// The trials that make sense for any server. The others compare the parts of etcdd.
+    fn all() -> Vec<Self> {
+        Self::value_variants().iter().copied().filter(|trial| *trial < Self::Unsynced).collect()
+    }
 
-    /// The name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Idle => "idle",
-            Self::Page => "page",
-            Self::Range => "range",
-            Self::Get => "get",
-            Self::SerializableGet => "serializable-get",
-            Self::Put => "put",
-            Self::Put1k => "put-1k",
-            Self::Mix => "mix",
-            Self::Txn => "txn",
-            Self::Watch => "watch",
-            Self::FanOut => "fan-out",
-            Self::FanOut10k => "fan-out-10k",
-            Self::Lease => "lease",
-            Self::Maintenance => "maintenance",
-            Self::Million => "million",
-            Self::Restart => "restart",
-            Self::Unsynced => "unsynced",
-            Self::Join => "join",
-        }
+    /// The names that [`Trial::parse`] accepts.
+    pub(crate) fn help() -> String {
+        let (all, usual) = (Self::list(&Self::all()), Self::list(&Self::USUAL));
+        format!("Some of {all}; all; or usual, the default: {usual}")
     }
 
     /// The trials of a list of names, in the order in which they run. `all` stands for
-    /// [`Trial::ALL`], `usual` for [`Trial::USUAL`].
+    /// [`Trial::all`], `usual` for [`Trial::USUAL`].
     ///
     /// # Errors
     ///
     /// If a name is unknown.
-    pub fn parse(names: &str) -> Result<Vec<Self>, String> {
+    pub(crate) fn parse(names: &str) -> Result<Vec<Self>, String> {
         let mut trials = Vec::new();
         for name in names.split(',') {
-            let mut every = Self::ALL.iter().chain(&Self::OF_PARTS);
-            match (name, every.find(|trial| trial.name() == name)) {
-                (_, Some(&trial)) => trials.push(trial),
-                ("all", None) => trials.extend(Self::ALL),
-                ("usual", None) => trials.extend(Self::USUAL),
+            match (name, Self::from_str(name, false)) {
+                (_, Ok(trial)) => trials.push(trial),
+                ("all", _) => trials.extend(Self::all()),
+                ("usual", _) => trials.extend(Self::USUAL),
                 _ => return Err(format!("unknown load {name:?}")),
             }
         }
-        trials.sort_unstable();
-        trials.dedup();
-        Ok(trials)
+        Ok(Self::selected(&trials))
     }
 
     /// Whether a user without the role `root` can run it. The others change the cluster or its
     /// members, or restart the members, which then do not know the user's token.
-    pub fn is_for_users(self) -> bool {
+    pub(crate) fn is_for_users(self) -> bool {
         !matches!(self, Self::Maintenance | Self::Restart | Self::Join)
     }
 
@@ -170,64 +138,44 @@ impl Trial {
 
 /// The client that sends gets, puts, transactions and ranges. Watches, keep-alives, the puts during
 /// maintenance and the first keys always come from [`Generator::Wire`].
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Generator {
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum Generator {
     /// An ordinary gRPC client, which encodes each request and decodes each response.
     Tonic,
     /// A client that needs as little CPU time as possible, and so leaves more to the servers.
     Wire,
 }
 
-impl Generator {
-    /// The name on the command line.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Tonic => "tonic",
-            Self::Wire => "wire",
-        }
-    }
-
-    /// The generator with this name.
-    ///
-    /// # Errors
-    ///
-    /// If the name is unknown.
-    pub fn parse(name: &str) -> Result<Self, String> {
-        let found = [Self::Tonic, Self::Wire].into_iter().find(|known| known.name() == name);
-        found.ok_or_else(|| format!("unknown generator {name:?}; there are tonic and wire"))
-    }
-}
-
 /// The measurements for each server, and their size.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The measurements.
-    pub trials: Vec<Trial>,
+    pub(crate) trials: Vec<Trial>,
     /// Sizes of clusters.
-    pub members: Vec<usize>,
+    pub(crate) members: Vec<usize>,
     /// How many times each server is measured, each time with new data.
-    pub rounds: usize,
+    pub(crate) rounds: usize,
     /// Numbers of concurrent clients. Loads run once for each number.
-    pub clients: Vec<usize>,
+    pub(crate) clients: Vec<usize>,
     /// How many connections the clients share.
-    pub connections: usize,
+    pub(crate) connections: usize,
     /// How many keys most trials use.
-    pub keys: usize,
+    pub(crate) keys: usize,
     /// How many keys [`Trial::Million`] and [`Trial::Restart`] use.
-    pub keys_max: usize,
+    pub(crate) keys_max: usize,
     /// How long each load runs before it is measured.
-    pub warmup: Duration,
+    pub(crate) warmup: Duration,
     /// How long each load is measured.
-    pub measured: Duration,
+    pub(crate) measured: Duration,
     /// Packet loss and delay between members. `None` for a direct connection.
-    pub weather: Option<Weather>,
+    pub(crate) weather: Option<Weather>,
     /// The client that sends the requests.
-    pub generator: Generator,
+    pub(crate) generator: Generator,
 }
 
 impl Plan {
     /// The default: the numbers that a release publishes, in less than half an hour.
-    pub fn usual() -> Self {
+    pub(crate) fn usual() -> Self {
         Self {
             trials: Trial::USUAL.to_vec(),
             members: vec![1, 3],
@@ -244,9 +192,9 @@ impl Plan {
     }
 
     /// All trials, and longer measurements.
-    pub fn full() -> Self {
+    pub(crate) fn full() -> Self {
         Self {
-            trials: Trial::ALL.to_vec(),
+            trials: Trial::all(),
             clients: vec![1, 100, 1_000],
             warmup: Duration::from_secs(2),
             measured: Duration::from_secs(10),
@@ -255,7 +203,7 @@ impl Plan {
     }
 
     /// A few minutes, enough to find large changes.
-    pub fn quick() -> Self {
+    pub(crate) fn quick() -> Self {
         Self { rounds: 1, keys_max: 200_000, measured: Duration::from_secs(3), ..Self::usual() }
     }
 
@@ -263,18 +211,33 @@ impl Plan {
         self.trials.contains(&trial)
     }
 
+    /// The trials of each stage. They follow each other, because trials are sorted.
+    pub(crate) fn stages(&self) -> impl Iterator<Item = &[Trial]> {
+        self.trials.chunk_by(|one, next| one.stage() == next.stage())
+    }
+
+    /// The settings, for a report.
+    pub(crate) fn settings(&self) -> String {
+        format!(
+            "values of {VALUE_BYTES} bytes that cannot be compressed; {} keys; {} of {:?} a load; \
+             {}; generator: {}",
+            self.keys,
+            plural(self.rounds, "round"),
+            self.measured,
+            plural(self.connections, "connection"),
+            self.generator.name()
+        )
+    }
+
     /// The approximate duration for this number of servers, on two cores.
-    pub fn estimate(&self, servers: usize) -> Duration {
+    pub(crate) fn estimate(&self, servers: usize) -> Duration {
         let turns = self.members.iter().map(|&members| self.turn_estimate(members));
         turns.sum::<Duration>() * (self.rounds * servers) as u32
     }
 
     /// The approximate duration of one round of one server.
     pub(crate) fn turn_estimate(&self, members: usize) -> Duration {
-        let mut stages: Vec<Stage> = self.trials.iter().map(|trial| trial.stage()).collect();
-        // Trials are in the order in which they run, so those of one stage follow each other.
-        stages.dedup();
-        let stages = stages.into_iter().map(|stage| self.stage_estimate(stage, members));
+        let stages = self.stages().map(|trials| self.stage_estimate(trials[0].stage(), members));
         let trials = self.trials.iter().map(|&trial| self.trial_estimate(trial, members));
         stages.chain(trials).sum()
     }
@@ -320,35 +283,17 @@ fn fill_estimate(keys: usize, members: usize) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::time::Duration;
 
-    use super::{Generator, Plan, Trial};
-
-    #[test]
-    fn the_usual_generator_is_an_ordinary_client() {
-        assert_eq!(Generator::parse("tonic"), Ok(Plan::usual().generator));
-        assert_eq!(Generator::parse("wire"), Ok(Generator::Wire));
-        assert!(Generator::parse("").is_err());
-    }
+    use super::{Plan, Trial};
 
     #[test]
     fn loads_are_chosen_by_name_and_run_in_their_order() {
         assert_eq!(Trial::parse("restart,put,put"), Ok(vec![Trial::Put, Trial::Restart]));
-        assert_eq!(Trial::parse("all"), Ok(Trial::ALL.to_vec()));
+        assert_eq!(Trial::parse("all"), Ok(Trial::all()));
         let usual: Vec<Trial> = Trial::parse("usual,txn").expect("both are names");
         assert_eq!(usual.len(), Trial::USUAL.len() + 1);
         assert!(Trial::parse("put,").is_err());
-    }
-
-    #[test]
-    fn all_is_sorted_and_names_are_unique() {
-        let mut sorted = Trial::ALL.to_vec();
-        sorted.sort_unstable();
-        sorted.dedup();
-        assert_eq!(sorted, Trial::ALL);
-        let names: BTreeSet<_> = Trial::ALL.iter().map(|trial| trial.name()).collect();
-        assert_eq!(names.len(), Trial::ALL.len());
     }
 
     /// `--help` prints these estimates.

@@ -7,7 +7,7 @@ use plotters::prelude::IntoLogRange;
 
 use self::chart::{Bar, Panel, Scale, bars, colour, panels};
 use crate::histogram::Histogram;
-use crate::report::{Report, plural};
+use crate::report::{Case, Report};
 use crate::upkeep::SLOT;
 
 /// The file names and contents of all plots that have data.
@@ -27,20 +27,15 @@ fn better(report: &Report) -> Option<String> {
     const GAIN_MAX: f64 = 20.0;
     let (candidate, references) = report.servers.split_last()?;
     let mut rows = Vec::new();
-    for row in report.rows().iter().filter(|row| row.measure.is_comparable()) {
-        for members in report.members() {
-            for reference in 0..references.len() {
-                let Some(gain) = report.gain(reference, members, row.load, row.measure) else {
-                    continue;
-                };
-                let size = plural(members, "member");
-                rows.push(Bar {
-                    name: format!("{}, {}, {size}", row.load, row.measure.name()),
-                    span: gain.clamp(1.0 / GAIN_MAX, 1.0)..gain.clamp(1.0, GAIN_MAX),
-                    label: format!("{gain:.2}"),
-                    colour: colour(&report.servers, reference),
-                });
-            }
+    for line in &report.lines {
+        for reference in 0..references.len() {
+            let Some(gain) = line.gain(reference, report.tested) else { continue };
+            rows.push(Bar {
+                name: format!("{}, {}", line.case, line.name),
+                span: gain.clamp(1.0 / GAIN_MAX, 1.0)..gain.clamp(1.0, GAIN_MAX),
+                label: format!("{gain:.2}"),
+                colour: colour(&report.servers, reference),
+            });
         }
     }
     let least = rows.iter().map(|bar| bar.span.start).fold(0.5, f64::min);
@@ -53,9 +48,9 @@ fn better(report: &Report) -> Option<String> {
 /// 99.99 %, the vertical axis the latency.
 fn latency(report: &Report) -> Option<String> {
     let mut all = Vec::new();
-    for curve in &report.curves {
-        let panel = panel_for(&mut all, &curve.load, curve.members, Scale::Quantiles);
-        panel.lines.push((curve.server, quantiles(&curve.latencies).into()));
+    for (case, server, latencies) in &report.curves {
+        let panel = panel_for(&mut all, case, Scale::Quantiles);
+        panel.lines.push((*server, quantiles(latencies).into()));
     }
     panels("Latency in ms, by quantile", &report.servers, &all)
 }
@@ -65,13 +60,13 @@ fn latency(report: &Report) -> Option<String> {
 fn maintenance(report: &Report) -> Option<String> {
     let mut all = Vec::new();
     for line in &report.timelines {
-        let panel = panel_for(&mut all, &line.load, line.members, Scale::Logarithmic);
+        let panel = panel_for(&mut all, &line.case, Scale::Logarithmic);
         let seconds = (0..).map(|slot| (SLOT * slot).as_secs_f64());
-        let ms = line.longest.iter().map(|time| (time.as_secs_f64() * 1_000.0).max(0.01));
+        let ms = line.longest_ms.iter().map(|ms| ms.max(0.01));
         panel.lines.push((line.server, seconds.zip(ms).collect()));
         for (name, began) in &line.marks {
             let colour = colour(&report.servers, line.server);
-            panel.marks.push((began.as_secs_f64(), name.clone(), colour));
+            panel.marks.push((*began, name.to_string(), colour));
         }
     }
     let title = "Longest latency in ms of the puts that were due in each tenth of a second";
@@ -79,13 +74,8 @@ fn maintenance(report: &Report) -> Option<String> {
 }
 
 /// The panel for a load and a size of cluster. It is added if it is missing.
-fn panel_for<'a>(
-    all: &'a mut Vec<Panel>,
-    load: &str,
-    members: usize,
-    scale: Scale,
-) -> &'a mut Panel {
-    let title = format!("{load}, {}", plural(members, "member"));
+fn panel_for<'a>(all: &'a mut Vec<Panel>, case: &Case, scale: Scale) -> &'a mut Panel {
+    let title = case.to_string();
     let position = all.iter().position(|panel| panel.title == title).unwrap_or(all.len());
     if position == all.len() {
         all.push(Panel { title, lines: Vec::new(), marks: Vec::new(), scale });

@@ -13,7 +13,7 @@ use rustix::time::{
 };
 
 use crate::request::{RANGE, get_any};
-use crate::wire::{Broken, Connection, Event, Failure, Streams};
+use crate::wire::{Broken, Connection, Event, Streams};
 
 /// The timeout for opening a connection. The servers run on this machine.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ const SETTLE_MAX: Duration = Duration::from_secs(60);
 const TIMER: u64 = u64::MAX;
 
 /// Connections that are spread evenly over the members.
-pub struct Pool {
+pub(crate) struct Pool {
     links: Vec<Link>,
     epoll: OwnedFd,
     ready: Vec<epoll::Event>,
@@ -70,7 +70,7 @@ impl Pool {
     /// # Errors
     ///
     /// If connecting to an endpoint fails.
-    pub fn open(endpoints: &[String], count: usize) -> Result<Self, Broken> {
+    pub(crate) fn open(endpoints: &[String], count: usize) -> Result<Self, Broken> {
         Self::open_from(None, endpoints, count)
     }
 
@@ -145,11 +145,11 @@ impl Pool {
     }
 
     /// Sends the queued requests, and waits until data arrives or until an instant. Then passes
-    /// each event to `on`, with the number of its connection.
+    /// each event to `on`.
     pub(crate) fn turn(
         &mut self,
         until: Instant,
-        on: &mut impl FnMut(usize, Event<'_>, &mut Streams),
+        on: &mut impl FnMut(Event<'_>, &mut Streams),
     ) -> Result<(), Broken> {
         let losses = self.turn_with_losses(until, on)?;
         losses.into_iter().next().map_or(Ok(()), |loss| Err(loss.reason))
@@ -160,7 +160,7 @@ impl Pool {
     pub(crate) fn turn_with_losses(
         &mut self,
         until: Instant,
-        on: &mut impl FnMut(usize, Event<'_>, &mut Streams),
+        on: &mut impl FnMut(Event<'_>, &mut Streams),
     ) -> Result<Vec<Loss>, Broken> {
         let mut losses = Vec::new();
         for number in 0..self.links.len() {
@@ -196,7 +196,7 @@ impl Pool {
     fn receive(
         &mut self,
         number: usize,
-        on: &mut impl FnMut(usize, Event<'_>, &mut Streams),
+        on: &mut impl FnMut(Event<'_>, &mut Streams),
     ) -> Result<(), Broken> {
         let link = &mut self.links[number];
         let Some(socket) = &mut link.socket else { return Ok(()) };
@@ -205,8 +205,7 @@ impl Pool {
             Ok(0) => Err(Broken(format!("{} closed the connection", link.authority))),
             Ok(len) => {
                 link.answers = true;
-                let mut on = |event: Event<'_>, streams: &mut Streams| on(number, event, streams);
-                link.connection.receive(&self.buffer[..len], &mut on)
+                link.connection.receive(&self.buffer[..len], on)
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(error) => Err(error.into()),
@@ -220,27 +219,25 @@ impl Pool {
         Loss { reason, tokens: link.connection.streams.tokens() }
     }
 
-    /// Makes one call and waits for its response. No other call may be open, because this function
-    /// does not distinguish their events.
+    /// Makes one call and returns its last response. No other call may be open, because this
+    /// function does not distinguish their events.
     pub(crate) fn ask(
         &mut self,
         path: &'static str,
         message: &[u8],
         within: Duration,
-    ) -> Result<Vec<u8>, Failure> {
-        let broken = |Broken(message)| Failure { code: None, message };
+    ) -> Result<Vec<u8>, Broken> {
         let deadline = Instant::now() + within;
         let (mut answer, mut end) = (Vec::new(), None);
         self.streams(0).call(path, message, 0);
         while end.is_none() && Instant::now() < deadline {
-            self.turn(deadline, &mut |_, event, _| match event {
-                Event::Message { body, .. } => answer = body.to_vec(),
+            self.turn(deadline, &mut |event, _| match event {
+                Event::Message { body, .. } => body.clone_into(&mut answer),
                 Event::Ended { result, .. } => end = Some(result),
-            })
-            .map_err(broken)?;
+            })?;
         }
-        let late = || broken(Broken(format!("{path}: no response within {within:?}")));
-        end.ok_or_else(late)?.map(|()| answer)
+        let end = end.ok_or_else(|| Broken(format!("{path}: no response within {within:?}")))?;
+        end.map(|()| answer).map_err(|failure| Broken(format!("{path}: {failure}")))
     }
 
     /// Waits until the member of the first connection has processed all earlier requests, also
@@ -249,7 +246,7 @@ impl Pool {
     /// # Errors
     ///
     /// If this takes longer than a minute, or the connection breaks.
-    pub fn settle(&mut self) -> Result<(), Broken> {
+    pub(crate) fn settle(&mut self) -> Result<(), Broken> {
         let started = Instant::now();
         while let Err(failure) = self.ask(RANGE, &get_any(), SETTLE_MAX) {
             if started.elapsed() > SETTLE_MAX {

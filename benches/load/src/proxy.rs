@@ -1,13 +1,20 @@
 //! Compares two gRPC proxies, behind which many clients watch one prefix.
 
-use std::fmt::Write;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
+use clap::Args;
 use integration::{Cluster, Relay, Server};
 
-use crate::snapshot::Failure;
-use crate::versus::{Side, VALUE_BYTES};
-use crate::{Outcome, Pool, Watching, watch};
+use crate::figure::{Figure, Goal};
+use crate::options::{seconds, within};
+use crate::pool::Pool;
+use crate::report::Report;
+use crate::request::VALUE_BYTES;
+use crate::runner::Runner;
+use crate::side::{ETCD, Tested, names};
+use crate::watch::{Watching, watch};
+use crate::wire::Broken;
 
 /// The watchers share this many streams, and those this many connections.
 const STREAMS: usize = 100;
@@ -17,64 +24,63 @@ const WARMUP: Duration = Duration::from_secs(2);
 /// The member's metric for its watchers, as it begins a line.
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total ";
 
-/// Runs the proxy of each server in front of a new member of the tested one. Returns a table.
+/// Watches one prefix through the gRPC proxies of etcd 3.7 and of the server to test.
 ///
-/// The rate of puts is fixed, so that both proxies send the same events.
-///
-/// # Errors
-///
-/// If the numbers are invalid, if a server fails, or if an event is lost or repeated.
-pub fn compare(
-    reference: &Side,
-    tested: &Side,
+/// Each proxy runs in front of a new member of the server to test.
+#[derive(Args, Debug)]
+pub struct Proxy {
+    #[command(flatten)]
+    tested: Tested,
+    /// A multiple of 100.
+    #[arg(long, default_value_t = 10_000, value_parser = within(1..))]
     watchers: usize,
-    per_second: u32,
-    measured: Duration,
-) -> Result<String, Failure> {
-    if watchers == 0 || !watchers.is_multiple_of(STREAMS) || per_second == 0 || measured.is_zero() {
-        let reason = "--watchers, --rate and --seconds must be positive";
-        return Err(format!("{reason}, and --watchers a multiple of {STREAMS}").into());
-    }
-    let watching = Watching {
-        watchers,
-        streams: STREAMS,
-        per_second: Some(per_second),
-        value_bytes: VALUE_BYTES,
-        warmup: WARMUP,
-        measured,
-    };
-    let mut table =
-        "| proxy | watchers upstream | events/s | CPU ms per 1,000 events |\n".to_owned();
-    table += "|---|---|---|---|\n";
-    let mut cpu_ms = [0.0; 2];
-    for (side, cpu_ms) in [reference, tested].into_iter().zip(&mut cpu_ms) {
-        let (outcome, upstream) = measure(&side.server, &tested.server, watching)?;
-        if let Some(failure) = &outcome.failure {
-            return Err(format!("{}: {} failures: {failure}", side.name, outcome.failed).into());
-        }
-        *cpu_ms = outcome.cpu_per_thousand() * 1e3;
-        let events = outcome.per_second();
-        writeln!(table, "| {} | {upstream} | {events:.0} | {cpu_ms:.2} |", side.name)?;
-    }
-    let ratio = cpu_ms[1] / cpu_ms[0];
-    writeln!(table, "\nCPU time of {} / {}: {ratio:.2}", tested.name, reference.name)?;
-    writeln!(table, "etcd's proxy has one watcher of its own, to notice the loss of the leader.")?;
-    Ok(table)
+    /// Puts per second. The rate is fixed, so that both proxies send the same events.
+    #[arg(long, default_value = "5")]
+    rate: NonZeroU32,
+    /// The duration of each measurement.
+    #[arg(long, default_value = "20", value_parser = seconds)]
+    seconds: Duration,
 }
 
-/// Returns the outcome with the resources of the proxy, and the member's count of watchers.
-fn measure(
-    proxy: &Server,
-    member: &Server,
-    watching: Watching,
-) -> Result<(Outcome, String), Failure> {
+impl Proxy {
+    /// Runs the benchmark, and prints its report. Returns whether each event has arrived once.
+    pub fn run(&self) -> Result<bool, Broken> {
+        if !self.watchers.is_multiple_of(STREAMS) {
+            return Err(Broken(format!("--watchers must be a multiple of {STREAMS}")));
+        }
+        let watching = Watching {
+            watchers: self.watchers,
+            streams: STREAMS,
+            per_second: Some(self.rate.get()),
+            value_bytes: VALUE_BYTES,
+            warmup: WARMUP,
+            measured: self.seconds,
+        };
+        let sides = self.tested.after([ETCD])?;
+        let settings = "etcd's proxy has one watcher of its own, to notice the loss of the leader";
+        let mut runner = Runner::new(Report::new(names(&sides), settings));
+        runner.turns("proxy", &sides, 1, |runner, side| {
+            runner.add("proxy", &measure(&side.server, &sides[1].server, watching)?);
+            Ok(())
+        });
+        Ok(runner.finish())
+    }
+}
+
+fn measure(proxy: &Server, member: &Server, watching: Watching) -> Result<[Figure; 3], Broken> {
     let cluster = Cluster::start_of(member, 1, &[]);
     let proxy = Relay::proxy(proxy, &cluster.endpoints(), &[]);
     let mut pool = Pool::open(std::slice::from_ref(&proxy.url), CONNECTIONS)?;
     pool.settle()?;
     let outcome = watch(&mut pool, watching, &[proxy.process.pid()])?;
+    outcome.require_success()?;
     // The watchers exist until the pool is dropped.
     let (_, metrics) = cluster.client().page("metrics")?;
-    let upstream = metrics.lines().find_map(|line| line.strip_prefix(WATCHERS));
-    Ok((outcome, upstream.ok_or("the member does not report its watchers")?.to_owned()))
+    let upstream = metrics.lines().find_map(|line| line.strip_prefix(WATCHERS)?.parse().ok());
+    let missing = || Broken("the member does not report its watchers".to_owned());
+    Ok([
+        Figure("watchers upstream", upstream.ok_or_else(missing)?, Goal::Cost),
+        Figure("events a second", outcome.per_second(), Goal::Rate),
+        Figure("CPU ms per 1,000 events", outcome.cpu_per_thousand() * 1e3, Goal::Cost),
+    ])
 }

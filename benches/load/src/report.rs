@@ -1,284 +1,256 @@
-//! The measurements of several servers side by side, as Markdown and as JSON.
+//! The figures of several servers side by side, as Markdown and as JSON.
 
+use std::fmt;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
+use crate::figure::{Figure, Goal};
 use crate::histogram::Histogram;
-use crate::measure::Measure;
 use crate::upkeep::SLOT;
+use crate::usage::cores;
 
-/// One measured number.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Sample {
-    /// How many members the cluster had.
-    pub members: usize,
-    /// The name of the load.
-    pub load: String,
-    /// The quantity and its unit.
-    pub measure: Measure,
-    /// The position of the server in [`Report::servers`].
-    pub server: usize,
-    /// The number.
-    pub value: f64,
-}
-
-/// The latencies of a load, from all rounds together.
-#[derive(Clone, Debug)]
-pub(crate) struct Curve {
-    pub(crate) members: usize,
-    pub(crate) load: String,
-    pub(crate) server: usize,
-    pub(crate) latencies: Histogram,
-}
-
-/// The longest latencies in the course of one run.
-#[derive(Clone, Debug)]
-pub(crate) struct Timeline {
-    pub(crate) members: usize,
-    pub(crate) load: String,
-    pub(crate) server: usize,
-    /// The longest latency in each [`SLOT`].
-    pub(crate) longest: Vec<Duration>,
-    /// Names of maintenance operations, and when they began.
-    pub(crate) marks: Vec<(String, Duration)>,
-}
+/// Explains the cells of a table.
+pub(crate) const LEGEND: &str = "A cell has the median of the rounds, their range if they differ, \
+    and how many times better the server is than each reference (below 1: worse).";
 
 /// The quantiles of the latency that [`Report::json`] contains.
 const SHARES: [f64; 8] = [0.1, 0.5, 0.75, 0.9, 0.99, 0.999, 0.9999, 1.0];
 
 /// The measurements of a comparison. It may still be running.
 #[derive(Clone, Debug, Default)]
-pub struct Report {
-    /// The names of the servers: the references first, and the candidate last.
-    pub servers: Vec<String>,
+pub(crate) struct Report {
+    pub(crate) servers: Vec<String>,
+    /// The position of the server to which targets apply. The servers before it are references.
+    pub(crate) tested: usize,
     /// The machine, and the settings that apply to all measurements.
-    pub conditions: String,
-    /// All measured numbers, in the order of their measurement.
-    pub samples: Vec<Sample>,
-    /// All failures, as text.
-    pub failures: Vec<String>,
-    pub(crate) curves: Vec<Curve>,
+    pub(crate) conditions: String,
+    pub(crate) lines: Vec<Line>,
+    /// Paragraphs that follow the table.
+    pub(crate) notes: Vec<String>,
+    pub(crate) failures: Vec<String>,
+    /// The latencies of all rounds together, with the position of their server.
+    pub(crate) curves: Vec<(Case, usize, Histogram)>,
     pub(crate) timelines: Vec<Timeline>,
 }
 
-/// A row of the table: one measure of one load.
-pub(crate) struct Row<'a> {
-    pub(crate) load: &'a str,
-    pub(crate) measure: Measure,
+/// A load, with the size of its cluster if a benchmark has several sizes.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Case {
+    pub(crate) load: String,
+    pub(crate) members: Option<usize>,
+}
+
+/// A row of the table: one figure of one case.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Line {
+    pub(crate) case: Case,
+    pub(crate) name: &'static str,
+    pub(crate) goal: Goal,
+    /// For each server, the values of all rounds.
+    pub(crate) rounds: Vec<Vec<f64>>,
+}
+
+/// The longest latencies in the course of one run.
+#[derive(Clone, Debug)]
+pub(crate) struct Timeline {
+    pub(crate) case: Case,
+    pub(crate) server: usize,
+    /// The longest latency in each [`SLOT`], in milliseconds.
+    pub(crate) longest_ms: Vec<f64>,
+    /// Names of maintenance operations, and the seconds at which they began.
+    pub(crate) marks: Vec<(&'static str, f64)>,
 }
 
 impl Report {
-    /// The median of all rounds.
-    pub fn median(
-        &self,
-        server: usize,
-        members: usize,
-        load: &str,
-        measure: Measure,
-    ) -> Option<f64> {
-        median(self.values(server, members, load, measure))
+    /// An empty report in which the last server is tested.
+    pub(crate) fn new(servers: Vec<String>, settings: &str) -> Self {
+        let conditions =
+            format!("{} cores, shared by the servers and the generator; {settings}.", cores());
+        Self { tested: servers.len().saturating_sub(1), servers, conditions, ..Self::default() }
     }
 
-    fn values(&self, server: usize, members: usize, load: &str, measure: Measure) -> Vec<f64> {
-        let same = |sample: &&Sample| {
-            (sample.server, sample.members, sample.measure) == (server, members, measure)
-                && sample.load == load
-        };
-        self.samples.iter().filter(same).map(|sample| sample.value).collect()
-    }
-
-    /// How many times better the candidate is than a reference. `None` if the two cannot be
-    /// compared by this measure, or one of them has no number.
-    pub fn gain(
-        &self,
-        reference: usize,
-        members: usize,
-        load: &str,
-        measure: Measure,
-    ) -> Option<f64> {
-        let candidate = self.median(self.servers.len() - 1, members, load, measure)?;
-        measure.gain(candidate, self.median(reference, members, load, measure)?)
-    }
-
-    /// Adds the latencies of one round of a load.
-    pub(crate) fn note_curve(
-        &mut self,
-        server: usize,
-        members: usize,
-        load: &str,
-        latencies: &Histogram,
-    ) {
-        let same = |curve: &&mut Curve| {
-            (curve.server, curve.members) == (server, members) && curve.load == load
-        };
-        if let Some(curve) = self.curves.iter_mut().find(same) {
-            return curve.latencies.merge(latencies);
-        }
-        let (load, latencies) = (load.to_owned(), latencies.clone());
-        self.curves.push(Curve { members, load, server, latencies });
-    }
-
-    /// The sizes of clusters, in the order of their first measurement.
-    pub(crate) fn members(&self) -> Vec<usize> {
-        let mut members = Vec::new();
-        for sample in &self.samples {
-            if !members.contains(&sample.members) {
-                members.push(sample.members);
+    /// Adds figures of one round. The figures of a case stay together, and a figure that only this
+    /// server has follows the figure before it.
+    pub(crate) fn add(&mut self, server: usize, case: &Case, figures: &[Figure]) {
+        let last = self.lines.iter().rposition(|line| line.case == *case);
+        let mut next = last.map_or(self.lines.len(), |last| last + 1);
+        for &Figure(name, value, goal) in figures {
+            let known = self.lines.iter().position(|line| line.case == *case && line.name == name);
+            let at = known.unwrap_or(next);
+            if known.is_none() {
+                let rounds = vec![Vec::new(); self.servers.len()];
+                self.lines.insert(at, Line { case: case.clone(), name, goal, rounds });
             }
+            self.lines[at].rounds[server].push(value);
+            next = at + 1;
         }
-        members
     }
 
-    /// The rows of the table. Loads have the order of their first measurement. All measures of a
-    /// load follow each other.
-    pub(crate) fn rows(&self) -> Vec<Row<'_>> {
-        let mut rows: Vec<Row<'_>> = Vec::new();
-        for Sample { load, measure, .. } in &self.samples {
-            if rows.iter().any(|row| (row.load, row.measure) == (load, *measure)) {
-                continue;
+    /// Adds the latencies of one round.
+    pub(crate) fn add_curve(&mut self, server: usize, case: Case, latencies: &Histogram) {
+        match self.curves.iter_mut().find(|curve| curve.0 == case && curve.1 == server) {
+            Some((.., earlier)) => earlier.merge(latencies),
+            None => self.curves.push((case, server, latencies.clone())),
+        }
+    }
+
+    /// The median of a figure, in a report with one size of cluster.
+    pub(crate) fn median(&self, server: usize, load: &str, name: &str) -> Option<f64> {
+        self.lines.iter().find(|line| line.case.load == load && line.name == name)?.median(server)
+    }
+
+    /// Whether the tested server misses no target.
+    pub(crate) fn meets_targets(&self) -> bool {
+        self.lines.iter().all(|line| self.is_met(line, self.tested) != Some(false))
+    }
+
+    /// The conditions, the table, the notes and the failures.
+    pub(crate) fn markdown(&self) -> String {
+        let notes: String = self.notes.iter().map(|note| format!("\n{}\n", note.trim())).collect();
+        let (table, failures) = (self.table(), failed(&self.failures));
+        format!("{}\n\n{LEGEND}\n\n{table}{notes}{failures}", self.conditions)
+    }
+
+    /// A table with a column for each server, and two more if a figure has a target.
+    pub(crate) fn table(&self) -> String {
+        let has_targets = self.lines.iter().any(|line| line.goal.target().is_some());
+        let mut headings = vec!["load", "figure"];
+        headings.extend(self.servers.iter().map(String::as_str));
+        if has_targets {
+            headings.extend(["target", "met"]);
+        }
+        let row = |line: &Line| {
+            let mut cells = vec![line.case.to_string(), line.name.to_owned()];
+            cells.extend((0..self.servers.len()).map(|server| self.cell(line, server)));
+            if has_targets {
+                cells.extend([line.goal.target().unwrap_or_default(), self.verdict(line)]);
             }
-            let behind = rows.iter().rposition(|row| row.load == load);
-            let at = behind.map_or(rows.len(), |position| position + 1);
-            rows.insert(at, Row { load, measure: *measure });
-        }
-        rows
-    }
-
-    /// The report as a Markdown table. It has a column for each reference and each size of cluster.
-    pub fn markdown(&self) -> String {
-        let Some((candidate, references)) = self.servers.split_last() else {
-            return "Nothing was measured.\n".to_owned();
+            cells
         };
-        if references.is_empty() {
-            return self.markdown_of_one();
+        table(&headings, self.lines.iter().map(row))
+    }
+
+    /// The text that [`LEGEND`] explains.
+    pub(crate) fn cell(&self, line: &Line, server: usize) -> String {
+        let mut text = readable(line.median(server));
+        let values = || line.rounds[server].iter().copied();
+        let (least, most) = (values().reduce(f64::min), values().reduce(f64::max));
+        if least < most {
+            text += &format!(" ({}–{})", readable(least), readable(most));
         }
-        let introduction = format!(
-            "{}\n\nEach cell: reference / {candidate} = how many times better {candidate} is \
-             (below 1: worse), by the medians of the rounds.\n\n",
-            self.conditions
-        );
-        let members = self.members();
-        let columns: Vec<(usize, usize)> = (0..references.len())
-            .flat_map(|reference| members.iter().map(move |&members| (reference, members)))
-            .collect();
-        let heading = |&(reference, members): &(usize, usize)| self.heading(reference, members);
-        let table = table(columns.iter().map(heading), self.rows(), |row| {
-            columns.iter().map(|&column| self.cell(row, column)).collect()
-        });
-        format!("{introduction}{table}{}", failed(self.failures.iter().map(String::as_str)))
-    }
-
-    /// The table for a report with a single server, without comparisons.
-    fn markdown_of_one(&self) -> String {
-        let members = self.members();
-        let headings = members.iter().map(|&members| self.heading(0, members));
-        let table = table(headings, self.rows(), |row| {
-            let median = |&members: &usize| self.median(0, members, row.load, row.measure);
-            members.iter().map(median).map(readable).collect()
-        });
-        format!("{}\n\n{table}", self.conditions)
-    }
-
-    fn heading(&self, server: usize, members: usize) -> String {
-        format!("{}, {}", self.servers[server], plural(members, "member"))
-    }
-
-    fn cell(&self, row: &Row<'_>, (reference, members): (usize, usize)) -> String {
-        let of = |server| self.median(server, members, row.load, row.measure);
-        let candidate = of(self.servers.len() - 1);
-        let gain = self.gain(reference, members, row.load, row.measure);
-        let (of_reference, of_candidate) = (readable(of(reference)), readable(candidate));
-        let gain = gain.map_or_else(String::new, |gain| format!(" = {gain:.2}×"));
-        format!("{of_reference} / {of_candidate}{gain}")
+        let gains = || (0..self.tested).map(|reference| line.gain(reference, server));
+        if server >= self.tested && gains().any(|gain| gain.is_some()) {
+            let word = |gain: Option<f64>| gain.map_or("–".into(), |gain| format!("{gain:.2}×"));
+            text += &format!(" = {}", gains().map(word).collect::<Vec<_>>().join(", "));
+        }
+        text
     }
 
     /// The report as JSON, with the numbers of every round.
-    pub fn json(&self) -> Value {
-        let members = self.members();
-        let mut rows = Vec::new();
-        for row in self.rows() {
-            for &members in &members {
-                let mut numbers = serde_json::Map::new();
-                for (server, name) in self.servers.iter().enumerate() {
-                    let rounds = self.values(server, members, row.load, row.measure);
-                    let median = median(rounds.clone());
-                    let better = self.gain(server, members, row.load, row.measure);
-                    let value = json!({
-                        "rounds": rounds,
-                        "median": median,
-                        "candidate_better": better,
-                    });
-                    numbers.insert(name.clone(), value);
-                }
-                rows.push(json!({
-                    "members": members,
-                    "load": row.load,
-                    "measure": row.measure.name(),
-                    "servers": numbers,
-                }));
-            }
-        }
-        let curves = self.curves.iter().map(|curve| self.curve_json(curve));
-        let timelines = self.timelines.iter().map(|line| self.line_json(line));
+    pub(crate) fn json(&self) -> Value {
+        let row = |line: &Line| {
+            let numbers = |(server, name): (usize, &String)| {
+                let (rounds, median) = (&line.rounds[server], line.median(server));
+                let gain = line.gain(server, self.tested);
+                let all = json!({ "rounds": rounds, "median": median, "candidate_better": gain });
+                (name.clone(), all)
+            };
+            let servers: Map<_, _> = self.servers.iter().enumerate().map(numbers).collect();
+            let Case { load, members } = &line.case;
+            json!({ "members": members, "load": load, "measure": line.name, "servers": servers })
+        };
+        let curve = |(case, server, latencies): &(Case, usize, Histogram)| {
+            json!({
+                "members": case.members,
+                "load": case.load,
+                "server": self.servers[*server],
+                "answers": latencies.len(),
+                "shares": SHARES.map(|share| [share, latencies.quantile_ms(share)]),
+            })
+        };
+        let timeline = |line: &Timeline| {
+            json!({
+                "members": line.case.members,
+                "load": line.case.load,
+                "server": self.servers[line.server],
+                "slot_seconds": SLOT.as_secs_f64(),
+                "longest_ms": line.longest_ms,
+                "marks": line.marks,
+            })
+        };
         json!({
             "servers": self.servers,
             "conditions": self.conditions,
             "failures": self.failures,
-            "rows": rows,
-            "latencies_ms": curves.collect::<Vec<_>>(),
-            "timelines": timelines.collect::<Vec<_>>(),
+            "rows": self.lines.iter().map(row).collect::<Value>(),
+            "latencies_ms": self.curves.iter().map(curve).collect::<Value>(),
+            "timelines": self.timelines.iter().map(timeline).collect::<Value>(),
         })
     }
 
-    fn curve_json(&self, curve: &Curve) -> Value {
-        let ms = |share: &f64| json!([share, curve.latencies.quantile_ms(*share)]);
-        json!({
-            "members": curve.members,
-            "load": curve.load,
-            "server": self.servers[curve.server],
-            "answers": curve.latencies.len(),
-            "shares": SHARES.iter().map(ms).collect::<Vec<_>>(),
-        })
+    fn is_met(&self, line: &Line, server: usize) -> Option<bool> {
+        line.goal.is_met(line.median(0).filter(|_| self.tested > 0), line.median(server))
     }
 
-    fn line_json(&self, line: &Timeline) -> Value {
-        let marks = line.marks.iter().map(|(name, at)| json!([name, at.as_secs_f64()]));
-        json!({
-            "members": line.members,
-            "load": line.load,
-            "server": self.servers[line.server],
-            "slot_seconds": SLOT.as_secs_f64(),
-            "longest_ms": line.longest.iter().map(|&time| millis(time)).collect::<Vec<_>>(),
-            "marks": marks.collect::<Vec<_>>(),
-        })
+    /// Whether the tested server meets the target, and whether the server after it misses it.
+    fn verdict(&self, line: &Line) -> String {
+        let next = self.tested + 1;
+        // A missing figure says nothing about that server.
+        let misses = line.gain(0, next).is_some() && self.is_met(line, next) == Some(false);
+        match (self.is_met(line, self.tested), misses) {
+            (None, _) => String::new(),
+            (Some(true), false) => "yes".to_owned(),
+            (Some(true), true) => format!("yes, but not by the {}", self.servers[next]),
+            (Some(false), false) => "NO".to_owned(),
+            (Some(false), true) => format!("NO, nor by the {}", self.servers[next]),
+        }
     }
 }
 
-/// A Markdown table. It leaves out the rows that describe the generator. `cells` returns a text for
-/// each heading.
-pub(crate) fn table<'a>(
-    headings: impl Iterator<Item = String>,
-    rows: impl IntoIterator<Item = Row<'a>>,
-    cells: impl Fn(&Row<'a>) -> Vec<String>,
-) -> String {
-    let headings: Vec<String> = headings.map(|heading| format!(" {heading} |")).collect();
-    let rule = "---|".repeat(headings.len());
-    let mut text = format!("| load | measure |{}\n|---|---|{rule}\n", headings.concat());
-    for row in rows.into_iter().filter(|row| row.measure.is_of_servers()) {
-        let cells = cells(&row).join(" | ");
-        text += &format!("| {} | {} | {cells} |\n", row.load, row.measure.name());
+impl Case {
+    pub(crate) fn new(load: &str, members: Option<usize>) -> Self {
+        Self { load: load.to_owned(), members }
     }
-    text
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.load)?;
+        self.members.map_or(Ok(()), |members| write!(f, ", {}", plural(members, "member")))
+    }
+}
+
+impl Line {
+    pub(crate) fn median(&self, server: usize) -> Option<f64> {
+        median(self.rounds.get(server)?.clone())
+    }
+
+    /// How many times better a server is than a reference, if the two can be compared.
+    pub(crate) fn gain(&self, reference: usize, server: usize) -> Option<f64> {
+        self.goal.ratio(self.median(reference), self.median(server)).filter(|gain| gain.is_finite())
+    }
+}
+
+/// A Markdown table.
+pub(crate) fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let rows: String = rows.into_iter().map(|row| format!("| {} |\n", row.join(" | "))).collect();
+    format!("| {} |\n|{}\n{rows}", headings.join(" | "), "---|".repeat(headings.len()))
 }
 
 /// A paragraph for each failure.
-pub(crate) fn failed<'a>(failures: impl Iterator<Item = &'a str>) -> String {
-    failures.map(|failure| format!("\nFailed: {failure}\n")).collect()
+pub(crate) fn failed(failures: &[String]) -> String {
+    failures.iter().map(|failure| format!("\nFAILED: {failure}\n")).collect()
 }
 
-fn millis(time: Duration) -> f64 {
-    time.as_secs_f64() * 1_000.0
+/// A duration in minutes and seconds.
+pub(crate) fn clock(time: Duration) -> String {
+    format!("{}:{:02}", time.as_secs() / 60, time.as_secs() % 60)
+}
+
+/// An estimated duration in minutes.
+pub(crate) fn about(time: Duration) -> String {
+    format!("about {}", plural(time.as_secs().div_ceil(60) as usize, "minute"))
 }
 
 /// A number with a noun, in the plural unless the number is 1.
@@ -297,11 +269,11 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// A number with at least three significant digits.
+/// A whole number, or one with at least three significant digits.
 pub(crate) fn readable(value: Option<f64>) -> String {
     match value {
         None => "–".to_owned(),
-        Some(value) if value >= 100.0 => format!("{value:.0}"),
+        Some(value) if value >= 100.0 || value.fract() == 0.0 => format!("{value:.0}"),
         Some(value) if value >= 10.0 => format!("{value:.1}"),
         Some(value) if value >= 1.0 => format!("{value:.2}"),
         Some(value) => format!("{value:.4}"),

@@ -22,57 +22,46 @@ pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
+/// The length of most values.
+pub(crate) const VALUE_BYTES: usize = 256;
+
+/// The page size of Kubernetes.
+pub(crate) const PAGE_LEN: usize = 500;
+
+/// Few clients list at the same time in practice.
+pub(crate) const PAGE_CLIENTS: usize = 4;
+
 /// The failure of a request whose response is incomplete.
 pub(crate) const LACKS_KEYS: &str = "the response lacks keys that exist";
 
 /// How many of a hundred requests of [`Load::Mix`] are puts.
 pub(crate) const MIX_PUTS: usize = 10;
 
-/// The requests that clients send. [`crate::fill()`] must have written the keys. Each request uses
-/// a random one.
+/// The requests that clients send. [`crate::fill`] must have written the keys. Each request uses
+/// a random one. `keys` is their number, and `value_bytes` the length of new values.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Load {
+pub(crate) enum Load {
     /// Gets of single keys.
     Get {
-        /// How many keys there are.
         keys: usize,
         /// Whether the member may read its own data without asking the leader.
         serializable: bool,
     },
     /// Nine linearizable gets for each put.
-    Mix {
-        /// How many keys there are.
-        keys: usize,
-        /// The length of the values in bytes.
-        value_bytes: usize,
-    },
+    Mix { keys: usize, value_bytes: usize },
     /// Lists of all keys in pages, all at the revision of the first page. Then again from the
     /// start.
     Page {
-        /// How many keys there are.
         keys: usize,
         /// How many keys a page contains.
         limit: usize,
     },
     /// Puts of single keys.
-    Put {
-        /// How many keys there are.
-        keys: usize,
-        /// The length of the values in bytes.
-        value_bytes: usize,
-    },
+    Put { keys: usize, value_bytes: usize },
     /// Lists of all keys in one response.
-    Range {
-        /// How many keys there are.
-        keys: usize,
-    },
+    Range { keys: usize },
     /// Transactions that put a key if it exists, and get it otherwise. The keys always exist.
-    Txn {
-        /// How many keys there are.
-        keys: usize,
-        /// The length of the values in bytes.
-        value_bytes: usize,
-    },
+    Txn { keys: usize, value_bytes: usize },
 }
 
 /// The position of a client in its load.
@@ -185,20 +174,8 @@ pub(crate) fn put_of(value_bytes: usize) -> PutRequest {
 
 /// A transaction that makes the put if its key exists, and gets the key otherwise.
 pub(crate) fn put_if_exists(put: PutRequest) -> TxnRequest {
-    let there = Compare {
-        result: CompareResult::Greater.into(),
-        target: CompareTarget::Version.into(),
-        key: put.key.clone(),
-        target_union: Some(TargetUnion::Version(0)),
-        ..Compare::default()
-    };
-    let get = RangeRequest { key: put.key.clone(), ..RangeRequest::default() };
-    let operation = |request| vec![RequestOp { request: Some(request) }];
-    TxnRequest {
-        compare: vec![there],
-        success: operation(Request::RequestPut(put)),
-        failure: operation(Request::RequestRange(get)),
-    }
+    let exists = (CompareTarget::Version, CompareResult::Greater, TargetUnion::Version(0));
+    write_or_read(put.key.clone(), exists, Request::RequestPut(put))
 }
 
 /// A transaction that writes a value, or deletes the key without a value, if the key has this
@@ -209,14 +186,6 @@ pub(crate) fn write_if_unchanged(
     value: Option<Bytes>,
     lease: i64,
 ) -> TxnRequest {
-    let key = key.clone();
-    let unchanged = Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
-        key: key.clone(),
-        target_union: Some(TargetUnion::ModRevision(revision)),
-        ..Compare::default()
-    };
     let write = match value {
         Some(value) => {
             let key = key.clone();
@@ -227,9 +196,21 @@ pub(crate) fn write_if_unchanged(
             ..DeleteRangeRequest::default()
         }),
     };
-    let read = Request::RequestRange(RangeRequest { key, ..RangeRequest::default() });
+    let unchanged = (CompareTarget::Mod, CompareResult::Equal, TargetUnion::ModRevision(revision));
+    write_or_read(key.clone(), unchanged, write)
+}
+
+/// A transaction that makes a write if a comparison of a key holds, and reads the key otherwise.
+pub(crate) fn write_or_read(
+    key: Bytes,
+    (target, result, value): (CompareTarget, CompareResult, TargetUnion),
+    write: Request,
+) -> TxnRequest {
+    let read = Request::RequestRange(RangeRequest { key: key.clone(), ..RangeRequest::default() });
+    let (target, result, target_union) = (target.into(), result.into(), Some(value));
+    let compare = vec![Compare { result, target, key, target_union, ..Compare::default() }];
     let only = |operation| vec![RequestOp { request: Some(operation) }];
-    TxnRequest { compare: vec![unchanged], success: only(write), failure: only(read) }
+    TxnRequest { compare, success: only(write), failure: only(read) }
 }
 
 /// A linearizable get. Its key need not exist.

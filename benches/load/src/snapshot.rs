@@ -1,17 +1,22 @@
 //! Measures saving and restoring a snapshot of a large database, with each server's own tools.
 
-use std::error::Error;
-use std::fmt::Write;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use clap::Args;
 use integration::{Client, Cluster, Etcdctl, Process};
 
-use crate::usage::MIB;
-use crate::versus::Side;
-use crate::{Histogram, Pool, Usage, fill};
+use crate::figure::{Figure, Goal};
+use crate::fill::fill;
+use crate::histogram::Histogram;
+use crate::pool::Pool;
+use crate::report::Report;
+use crate::runner::{Runner, attempt};
+use crate::side::{ETCD, Side, Tested, names};
+use crate::usage::{MIB, Usage};
+use crate::wire::Broken;
 
 /// The size of each value. It cannot be compressed.
 const VALUE_BYTES: usize = 10 << 10;
@@ -34,31 +39,37 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 /// The share of a processor below which a server has finished its work in the background.
 const IDLE_SHARE: f64 = 0.05;
 
-pub(crate) type Failure = Box<dyn Error + Send + Sync>;
-
-/// Measures the servers one after the other. Returns a table.
+/// Saves and restores a snapshot with etcd 3.7 and etcdd: times, memory and the delay of puts.
 ///
-/// # Errors
-///
-/// If a server or a tool fails, or if the restored data has another hash.
-pub fn compare(sides: &[Side], mebibytes: usize) -> Result<String, Failure> {
-    let mut columns = Vec::new();
-    for side in sides {
-        columns.push(measure(side, (mebibytes << 20) / VALUE_BYTES)?);
-        eprintln!("{}: {:?}", side.name, columns.last());
-    }
-    let names: Vec<&str> = sides.iter().map(|side| side.name.as_str()).collect();
-    let mut table = format!("| | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(sides.len()));
-    for (row, (name, _)) in columns[0].iter().enumerate() {
-        let cells: Vec<_> = columns.iter().map(|column| format!("{:.2}", column[row].1)).collect();
-        writeln!(table, "| {name} | {} |", cells.join(" | "))?;
-    }
-    Ok(table)
+/// etcdctl and etcdutl must be beside the server. TMPDIR needs four times the size of the data.
+#[derive(Args, Debug)]
+pub struct Snapshot {
+    #[command(flatten)]
+    tested: Tested,
+    /// Leave out the reference.
+    #[arg(long)]
+    alone: bool,
+    /// The size of the data.
+    #[arg(long, default_value_t = 10 << 10)]
+    mebibytes: usize,
 }
 
-fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure> {
-    let folder = if side.server.is_etcdd() { "" } else { "bin/" };
-    let tool = |name| side.server.beside(&format!("{folder}{name}"));
+impl Snapshot {
+    /// Runs the benchmark, and prints its report. Returns whether all data was restored.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let sides = self.tested.after((!self.alone).then_some(ETCD))?;
+        let mut runner =
+            Runner::new(Report::new(names(&sides), &format!("{} MiB", self.mebibytes)));
+        runner.turns("snapshot", &sides, 1, |runner, side| {
+            let costs = measure(side, (self.mebibytes << 20) / VALUE_BYTES)?;
+            runner.add("snapshot", &costs.map(|(name, value)| Figure(name, value, Goal::Cost)));
+            Ok(())
+        });
+        Ok(runner.finish())
+    }
+}
+
+fn measure(side: &Side, keys: usize) -> Result<[(&'static str, f64); 10], Broken> {
     let mut cluster = Cluster::start_of(&side.server, 1, &["--quota-backend-bytes=-1"]);
     let (file, endpoints) = (cluster.path().join("snapshot"), cluster.endpoints());
     let member = &mut cluster.members[0];
@@ -75,7 +86,7 @@ fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure
     thread::sleep(CALM);
     rustix::fs::sync();
 
-    let mut save = Command::new(tool("etcdctl"));
+    let mut save = Command::new(side.tool("etcdctl"));
     save.args(["--endpoints", &endpoints[0], "snapshot", "save"]).arg(&file);
     let ((), calm) = with_puts(member.client(), || {
         thread::sleep(CALM);
@@ -85,21 +96,21 @@ fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure
     fs::remove_file(&file)?;
     let saved = run(&mut save, &[pid])?;
     let flags = vec!["--command-timeout=1h".to_owned()];
-    let etcdctl = Etcdctl { path: tool("etcdctl"), endpoints, flags };
+    let etcdctl = Etcdctl { path: side.tool("etcdctl"), endpoints, flags };
     let hash = || etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].clone();
     let before = hash();
     member.kill();
     member.wipe();
     let restored =
-        run(&mut member.restore_command(&tool("etcdutl"), &file, &member.listing()), &[])?;
+        run(&mut member.restore_command(&side.tool("etcdutl"), &file, &member.listing()), &[])?;
     let began = Instant::now();
     member.spawn();
-    member.process().wait_for_line(side.server.ready_line(), PATIENCE)?;
+    member.process().wait_for_line(side.server.ready_line(), PATIENCE).map_err(Broken)?;
     let started = began.elapsed().as_secs_f64();
     if hash() != before {
-        return Err(format!("{}: the restored data has another hash", side.name).into());
+        return Err(Broken("the restored data has another hash".to_owned()));
     }
-    Ok(vec![
+    Ok([
         ("file, MiB", fs::metadata(&file)?.len() as f64 / MIB),
         ("save, s", saved.seconds),
         ("save beside puts, s", loaded.seconds),
@@ -113,7 +124,7 @@ fn measure(side: &Side, keys: usize) -> Result<Vec<(&'static str, f64)>, Failure
     ])
 }
 
-pub(crate) fn wait_until_idle(pid: u32) -> Result<(), Failure> {
+pub(crate) fn wait_until_idle(pid: u32) -> Result<(), Broken> {
     loop {
         let before = Usage::of(&[pid])?.cpu_seconds;
         thread::sleep(Duration::from_secs(1));
@@ -132,7 +143,7 @@ struct Cost {
     server_mib: f64,
 }
 
-fn run(command: &mut Command, servers: &[u32]) -> Result<Cost, Failure> {
+fn run(command: &mut Command, servers: &[u32]) -> Result<Cost, Broken> {
     let resident = |pids: &[u32]| Usage::of(pids).map(|usage| usage.resident_bytes as f64 / MIB);
     let (began, before) = (Instant::now(), resident(servers)?);
     let mut process = Process::spawn(command, None);
@@ -143,8 +154,8 @@ fn run(command: &mut Command, servers: &[u32]) -> Result<Cost, Failure> {
         server_mib = server_mib.max(resident(servers)? - before);
         thread::sleep(SAMPLE_EVERY);
     }
-    if !process.wait(CALM)?.success() {
-        return Err(format!("{command:?}: {}", process.tail(5)).into());
+    if !process.wait(CALM).map_err(Broken)?.success() {
+        return Err(Broken(format!("{command:?}: {}", process.tail(5))));
     }
     Ok(Cost { seconds: began.elapsed().as_secs_f64(), tool_mib, server_mib })
 }
@@ -152,8 +163,8 @@ fn run(command: &mut Command, servers: &[u32]) -> Result<Cost, Failure> {
 /// Sends one put after the other during some work. Returns their p99 in milliseconds.
 pub(crate) fn with_puts<T>(
     mut client: Client,
-    work: impl FnOnce() -> Result<T, Failure>,
-) -> Result<(T, f64), Failure> {
+    work: impl FnOnce() -> Result<T, Broken>,
+) -> Result<(T, f64), Broken> {
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         let puts = scope.spawn(|| {
@@ -168,7 +179,7 @@ pub(crate) fn with_puts<T>(
             }
             times.quantile_ms(0.99)
         });
-        let result = work();
+        let result = attempt(work);
         is_done.store(true, Ordering::Relaxed);
         Ok((result?, puts.join().expect("the puts do not panic")))
     })

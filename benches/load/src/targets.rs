@@ -9,115 +9,102 @@ mod floor;
 pub(crate) mod loads;
 mod profile;
 mod rows;
-pub(crate) mod table;
 mod turn;
 
-use std::thread;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::report::plural;
-use crate::usage::MachineTime;
-use crate::versus::attempt;
+use clap::{ArgAction::Set, Args};
+
+use crate::options::{Choice, seconds, within};
+use crate::report::{Report, plural};
+use crate::runner::Runner;
+use crate::side::{ETCD, Tested, names};
 use crate::wire::Broken;
-
+pub use floor::Floor;
 use floor::FloorCluster;
-pub use floor::FloorRole;
 use loads::{KEYS, LoadRunner, Measurement, rest};
-pub use rows::Row;
-use rows::Store;
-use table::{FLOOR, Table};
-pub use turn::Programs;
-use turn::Turn;
+use rows::{Row, Store};
+use turn::{Programs, Turn};
 
-/// The rows to measure, and how long.
-#[derive(Clone, Debug, Eq, PartialEq)]
+/// Compares two servers with the goals for speed, with an ordinary gRPC client.
+///
+/// A round takes about six minutes, and 5 GiB in TMPDIR. Fails if a measurement fails, not if a
+/// target is missed.
+#[derive(Args, Debug)]
 pub struct Targets {
-    /// The rows, in the order of [`Row::ALL`].
-    pub rows: Vec<Row>,
-    /// How many times each server is measured, each time with new data.
-    pub rounds: usize,
-    /// How long each load is measured.
-    pub measured: Duration,
-    /// Whether the floor is measured too. Its members are processes of the current program, whose
-    /// command `floor` must call [`FloorRole::serve`].
-    pub has_floor: bool,
-    /// Whether `perf` divides the CPU time of puts, gets and transactions into its parts.
-    pub has_profile: bool,
+    #[command(flatten)]
+    tested: Tested,
+    /// The server to compare with, as for versus.
+    #[arg(long, default_value = ETCD)]
+    reference: String,
+    /// The tool that saves a snapshot of the server to test; default: the one beside it.
+    #[arg(long)]
+    etcdctl: Option<PathBuf>,
+    /// The tool that restores this snapshot; default: the one beside the server.
+    #[arg(long)]
+    etcdutl: Option<PathBuf>,
+    #[arg(long)]
+    reference_etcdctl: Option<PathBuf>,
+    #[arg(long)]
+    reference_etcdutl: Option<PathBuf>,
+    /// The measurements; default: all.
+    #[arg(long, value_delimiter = ',', action = Set)]
+    rows: Vec<Row>,
+    /// The runs of each server, each with new data.
+    #[arg(long, default_value_t = 1, value_parser = within(1..))]
+    rounds: usize,
+    /// The duration of each load.
+    #[arg(long, default_value = "4", value_parser = seconds)]
+    seconds: Duration,
+    /// Leave out the floor: a server that only receives, replicates, syncs and answers.
+    #[arg(long)]
+    no_floor: bool,
+    /// Divide the servers' CPU time for puts, gets and transactions into its parts, with perf.
+    #[arg(long)]
+    profile: bool,
 }
 
 impl Targets {
-    /// Measures the reference and the server to test, in this order. Passes each part of a Markdown
-    /// table to `print` when it is known. Returns whether all measurements have succeeded.
-    ///
-    /// # Errors
-    ///
-    /// If a tool that a row needs does not exist.
-    pub fn compare(
-        &self,
-        both: &[Programs; 2],
-        print: &mut dyn FnMut(&str),
-    ) -> Result<bool, String> {
-        both.iter().try_for_each(|programs| programs.check(&self.rows))?;
-        let cores = thread::available_parallelism().map_or(1, usize::from);
-        print(&format!(
-            "{cores} cores, shared by all members and a generator on tonic; {} of {:?} a load. \
-             A ratio above 1 means that the second server is better.\n\n",
-            plural(self.rounds, "round"),
-            self.measured,
-        ));
-        let start = MachineTime::now();
-        let (mut table, mut failures) = (Table::new(self.has_floor), Vec::new());
-        print(&table.heading(&both[0].side.name, &both[1].side.name));
-        for rows in self.rows.chunk_by(|one, next| one.store() == next.store()) {
-            for round in 1..=self.rounds {
-                let mut check = |name: &str, result: Result<(), Broken>| {
-                    if let Err(Broken(reason)) = result {
-                        let names: Vec<&str> = rows.iter().map(|row| row.name()).collect();
-                        let names = names.join(",");
-                        failures.push(format!("{name}, round {round} of {names}: {reason}"));
-                    }
-                };
-                if let (true, Store::Small(members)) = (self.has_floor, rows[0].store()) {
-                    check("floor", attempt(|| self.measure_floor(members, rows, &mut table)));
-                }
-                for (server, programs) in both.iter().enumerate() {
-                    let is_last = round == self.rounds && server == 1;
-                    let result = attempt(|| {
-                        let mut turn = Turn::start(programs, rows, self.measurement())?;
-                        for &row in rows {
-                            table.note(row.name(), server, turn.measure(row)?);
-                            if is_last {
-                                print(&table.take(row.name()));
-                            }
-                        }
-                        Ok(())
-                    });
-                    check(&programs.side.name, result);
-                }
-            }
-            // These rows remain if the last turn has failed.
-            for &row in rows {
-                print(&table.take(row.name()));
-            }
+    /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let (sides, rows) = (self.tested.after([&*self.reference])?, Row::selected(&self.rows));
+        let tools = [&self.reference_etcdctl, &self.reference_etcdutl];
+        let reference = Programs::find(&sides[0], tools, &rows)?;
+        let tested = Programs::find(&sides[1], [&self.etcdctl, &self.etcdutl], &rows)?;
+        let rounds = plural(self.rounds, "round");
+        let settings = format!("{rounds} of {:?} a load; generator: tonic", self.seconds);
+        let mut runner = Runner::new(Report::new(names(&sides), &settings));
+        let mut programs = vec![Some(reference), Some(tested)];
+        if !self.no_floor {
+            runner.report.servers.push("floor".to_owned());
+            programs.push(None);
         }
-        print(&MachineTime::now().report_since(start));
-        for failure in &failures {
-            print(&format!("\nFAILED: {failure}\n"));
+        for rows in rows.chunk_by(|one, next| one.store() == next.store()) {
+            runner.turns(&Row::list(rows), &programs, self.rounds, |runner, programs| {
+                let Some(programs) = programs else { return self.measure_floor(rows, runner) };
+                let mut turn = Turn::start(programs, rows, self.measurement())?;
+                for &row in rows {
+                    runner.add(&row.name(), &turn.measure(row)?);
+                }
+                Ok(())
+            });
         }
-        Ok(failures.is_empty())
+        Ok(runner.finish())
     }
 
     fn measurement(&self) -> Measurement {
-        Measurement { time: self.measured, has_profile: self.has_profile }
+        Measurement { time: self.seconds, has_profile: self.profile }
     }
 
-    fn measure_floor(&self, members: usize, rows: &[Row], table: &mut Table) -> Result<(), Broken> {
+    fn measure_floor(&self, rows: &[Row], runner: &mut Runner) -> Result<(), Broken> {
+        let Store::Small(members) = rows[0].store() else { return Ok(()) };
         let floor = FloorCluster::start(members)?;
         let (endpoints, pids) = (floor.endpoints()?, floor.pids());
-        let runner = LoadRunner { endpoints, pids, keys: KEYS, measurement: self.measurement() };
+        let loads = LoadRunner { endpoints, pids, keys: KEYS, measurement: self.measurement() };
         for &row in rows {
-            rest(&runner.pids)?;
-            table.note(row.name(), FLOOR, runner.measure(row)?);
+            rest(&loads.pids)?;
+            runner.add(&row.name(), &loads.measure(row)?);
         }
         Ok(())
     }

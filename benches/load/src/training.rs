@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use integration::{Cluster, Dialer, Member, PATIENCE, Workload, eventually};
 use tls::{Connector, Settings};
 
@@ -15,11 +16,12 @@ use crate::lease::keep_alives;
 use crate::ordinary::{self, Destination};
 use crate::outcome::Outcome;
 use crate::pool::Pool;
-use crate::request::Load;
+use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, VALUE_BYTES};
+use crate::runner::attempt;
+use crate::side::{Side, Tested, leader_first};
 use crate::targets::loads::{CLIENTS, CONNECTIONS, KEYS, LARGE_VALUE_BYTES};
 use crate::upkeep::{Steady, Upkeep, upkeep};
 use crate::users;
-use crate::versus::{PAGE_CLIENTS, PAGE_LEN, Side, VALUE_BYTES, attempt, leader_first, start};
 use crate::watch::{Watching, watch};
 use crate::wire::Broken;
 
@@ -29,9 +31,27 @@ const FEW_CLIENTS: usize = 16;
 /// The writers of the control plane. Each sends ten requests a second.
 const WRITERS: usize = 20;
 
+/// Sends the usual loads to a server that records a profile for the compiler, in about a minute.
+#[derive(Args, Debug)]
+pub struct Train {
+    #[command(flatten)]
+    tested: Tested,
+    /// Only check that each load works.
+    #[arg(long)]
+    quick: bool,
+}
+
+impl Train {
+    /// Runs all loads. Each failure is an error.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let training = if self.quick { Training::QUICK } else { Training::USUAL };
+        training.run(&self.tested.side()?).map(|()| true)
+    }
+}
+
 /// The size of the training.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Training {
+struct Training {
     keys: usize,
     /// The clients of a full load. There are as many leases and watchers.
     clients: usize,
@@ -45,7 +65,7 @@ pub struct Training {
 
 impl Training {
     /// Enough for a profile. The keys do not fit into a memtable, so files are written and merged.
-    pub const USUAL: Self = Self {
+    const USUAL: Self = Self {
         keys: KEYS,
         clients: CLIENTS,
         steady_puts: 1_000,
@@ -54,7 +74,7 @@ impl Training {
     };
 
     /// Enough to show that each load works.
-    pub const QUICK: Self = Self {
+    const QUICK: Self = Self {
         keys: 2 * PAGE_LEN,
         clients: CONNECTIONS,
         steady_puts: 50,
@@ -67,10 +87,10 @@ impl Training {
     /// # Errors
     ///
     /// If a member does not start or stop, or a load keeps failing.
-    pub fn run(self, side: &Side) -> Result<(), Broken> {
+    fn run(self, side: &Side) -> Result<(), Broken> {
         attempt(|| {
             for members in [1, 3] {
-                let mut cluster = start(side, members);
+                let mut cluster = side.start(members);
                 self.send_loads(&mut cluster)?;
                 stop(&mut cluster.members)?;
                 cluster.start_all();
@@ -103,8 +123,7 @@ impl Training {
             succeed("watchers", || watch(&mut pool()?, watching, &[]));
         }
         // This load cannot be repeated, because its leases have fixed ids.
-        let renewed = keep_alives(&mut pool()?, clients, self.amount(clients), &[])?;
-        renewed.failure.map_or(Ok(()), |reason| Err(Broken(reason)))?;
+        keep_alives(&mut pool()?, clients, self.amount(clients), &[])?.require_success()?;
         eventually(PATIENCE, "calls in JSON", || self.send_json(&endpoints[0]));
         eventually(PATIENCE, "a snapshot", || snapshot_seconds(&mut pool()?));
         let steady = Steady { per_second: self.steady_puts, keys, value_bytes, phase: time };

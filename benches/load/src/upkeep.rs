@@ -31,39 +31,39 @@ pub(crate) const SLOT: Duration = Duration::from_millis(100);
 
 /// The rate of the puts, and their duration.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Steady {
+pub(crate) struct Steady {
     /// Puts per second.
-    pub per_second: u32,
+    pub(crate) per_second: u32,
     /// How many different keys are written, at random.
-    pub keys: usize,
+    pub(crate) keys: usize,
     /// The length of the values in bytes.
-    pub value_bytes: usize,
+    pub(crate) value_bytes: usize,
     /// The minimum duration of each phase.
-    pub phase: Duration,
+    pub(crate) phase: Duration,
 }
 
 /// A phase: puts, and a maintenance operation at the same time.
 #[derive(Clone, Debug, Default)]
-pub struct Phase {
+pub(crate) struct Phase {
     /// The puts that were due in this phase.
-    pub outcome: Outcome,
+    pub(crate) outcome: Outcome,
     /// The start, relative to the start of the first phase.
-    pub began: Duration,
+    pub(crate) began: Duration,
     /// How long the maintenance operation took.
-    pub chore: Duration,
+    pub(crate) chore: Duration,
 }
 
 /// The results of all phases.
 #[derive(Clone, Debug, Default)]
-pub struct Upkeep {
+pub(crate) struct Upkeep {
     /// Puts without maintenance.
-    pub calm: Phase,
+    pub(crate) calm: Phase,
     /// Puts during a compaction at the newest revision.
-    pub compaction: Phase,
+    pub(crate) compaction: Phase,
     /// Puts while all members are defragmented, one after the other.
-    pub defragment: Phase,
+    pub(crate) defragment: Phase,
     /// The longest latency of the puts that were due in each tenth of a second.
-    pub timeline: Vec<Duration>,
+    pub(crate) timeline: Vec<Duration>,
 }
 
 /// Sends puts at a steady rate, and maintenance requests at the same time. The first `members`
@@ -73,7 +73,7 @@ pub struct Upkeep {
 /// # Errors
 ///
 /// If a connection breaks, or a maintenance request fails.
-pub fn upkeep(
+pub(crate) fn upkeep(
     pool: &mut Pool,
     steady: Steady,
     members: usize,
@@ -194,7 +194,7 @@ impl Writer {
             self.outstanding += 1;
         }
         let until = self.pace.due(self.next);
-        pool.turn(until, &mut |_, event, _| self.on(event))
+        pool.turn(until, &mut |event, _| self.on(event))
     }
 
     fn on(&mut self, event: Event<'_>) {
@@ -235,7 +235,7 @@ impl Writer {
                 let missing = self.outstanding;
                 return Err(Broken(format!("{missing} puts: no response within {CHORE_MAX:?}")));
             }
-            pool.turn(deadline, &mut |_, event, _| self.on(event))?;
+            pool.turn(deadline, &mut |event, _| self.on(event))?;
         }
         Ok(())
     }

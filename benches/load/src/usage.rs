@@ -1,10 +1,9 @@
 //! CPU time, memory and disk space that processes use, according to the kernel.
 
-use std::fs;
-use std::io;
 use std::ops::Sub;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::fs::{major, minor, syncfs};
 use rustix::param::{clock_ticks_per_second, page_size};
@@ -20,13 +19,13 @@ const OTHER_LOGS: &str = "raft-";
 
 /// The resources that a group of processes uses, added up.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Usage {
+pub(crate) struct Usage {
     /// CPU time since the processes started, in user and in kernel mode.
-    pub cpu_seconds: f64,
+    pub(crate) cpu_seconds: f64,
     /// Resident memory, including mapped files.
-    pub resident_bytes: u64,
+    pub(crate) resident_bytes: u64,
     /// The part of the resident memory that is not mapped from files.
-    pub anonymous_bytes: u64,
+    pub(crate) anonymous_bytes: u64,
 }
 
 impl Usage {
@@ -35,7 +34,7 @@ impl Usage {
     /// # Errors
     ///
     /// If one of them does not exist.
-    pub fn of(pids: &[u32]) -> io::Result<Self> {
+    pub(crate) fn of(pids: &[u32]) -> io::Result<Self> {
         let mut sum = Self::default();
         for pid in pids {
             let read = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}"));
@@ -119,6 +118,11 @@ pub(crate) fn peak_resident(pid: u32) -> io::Result<u64> {
     let line = status.lines().find(|line| line.starts_with("VmHWM:"));
     let line = line.ok_or_else(|| io::Error::other(format!("the process {pid} has ended")))?;
     Ok(word(line, 1) << 10)
+}
+
+/// The cores that this process may use.
+pub(crate) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// The CPU time of this process, in nanoseconds and not in clock ticks.

@@ -75,6 +75,5 @@ pub(crate) fn login(User(name): User) -> AuthenticateRequest {
 }
 
 fn ask(pool: &mut Pool, path: &'static str, message: &impl Message) -> Result<Vec<u8>, Broken> {
-    let answer = pool.ask(path, &framed(message), ANSWER_MAX);
-    answer.map_err(|failure| Broken(format!("{path}: {failure}")))
+    pool.ask(path, &framed(message), ANSWER_MAX)
 }

@@ -1,41 +1,34 @@
 //! Compares servers: each one runs alone on the same machine, with the same loads.
 
-use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use integration::{Cluster, Joining, Server};
+use clap::{ArgAction::Set, Args};
+use integration::{Cluster, Joining};
 
 use crate::closed::{Amount, run};
+use crate::figure::Figure;
 use crate::fill::fill;
 use crate::lease::keep_alives;
 use crate::link::Link;
-use crate::measure::Measure;
+use crate::options::Choice;
 use crate::ordinary::{self, Destination};
 use crate::outcome::Outcome;
 use crate::plan::{Generator, HISTORY, Plan, Stage, Trial};
 use crate::pool::Pool;
-use crate::recorder::Recorder;
-use crate::report::{Report, plural};
-use crate::request::{Load, RANGE, get_any};
-use crate::upkeep::{Steady, upkeep};
+use crate::report::{Report, Timeline, about, plural};
+use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, RANGE, VALUE_BYTES, get_any};
+use crate::runner::Runner;
+use crate::side::{ETCD, Side, Tested, leader_first, names, pids};
+use crate::upkeep::{Phase, Steady, upkeep};
 use crate::usage::{MIB, Usage, bytes_below, disk_written, engine_bytes};
 use crate::users;
 use crate::watch::{Watching, watch};
 use crate::wire::Broken;
 
-/// The length of values, except for [`Trial::Put1k`].
-pub(crate) const VALUE_BYTES: usize = 256;
-
 /// The length of many Kubernetes objects.
 const LARGE_VALUE_BYTES: usize = 1_024;
-
-/// The page size of Kubernetes.
-pub(crate) const PAGE_LEN: usize = 500;
-
-/// Few clients list at the same time in practice, so this does not depend on [`Plan::clients`].
-pub(crate) const PAGE_CLIENTS: usize = 4;
 
 /// Watchers, the streams that they share, and puts per second. Most servers can deliver all events
 /// at the first rate, but not at the second one.
@@ -50,10 +43,6 @@ const KEEP_ALIVES: usize = 1_000;
 /// that the latencies show the effect of the maintenance.
 const STEADY_PUTS: u32 = 1_000;
 
-/// Flags for all servers. etcd and etcdd reject puts above 2 GiB by default, which is too little
-/// for some loads. etcd accepts more than 8 GiB with a warning.
-pub(crate) const FLAGS: [&str; 1] = ["--quota-backend-bytes=34359738368"];
-
 /// How long a member has been idle before its memory is measured.
 const IDLE: Duration = Duration::from_secs(3);
 
@@ -67,178 +56,200 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(1);
 /// shortest restart.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A server that takes part in a comparison.
-#[derive(Clone, Debug)]
-pub struct Side {
-    /// Its name in the table.
-    pub name: String,
-    /// Its program.
-    pub server: Server,
-    /// Flags for this server only.
-    pub flags: Vec<String>,
-    /// Whether authentication is enabled. A user with a role then makes all requests of the loads.
-    pub authenticated: bool,
+/// Compares servers that accept etcd's flags, one after the other.
+#[derive(Args, Debug)]
+#[command(after_help = durations())]
+pub struct Versus {
+    #[command(flatten)]
+    tested: Tested,
+    /// The servers to compare with, each `[NAME=]PATH` or a version of etcd that
+    /// integration/setup installs; default: 3.7.
+    #[arg(long, value_name = "SERVER,…")]
+    reference: Option<String>,
+    /// Enable authentication on the server to test, and send all requests as a user with a role.
+    ///
+    /// By default, the reference is then the same server without it, and the loads are get,put.
+    #[arg(long)]
+    authenticated: bool,
+    #[arg(long, value_name = "LOAD,…", help = Trial::help())]
+    loads: Option<String>,
+    /// One short round, with 200,000 keys instead of a million.
+    #[arg(long, conflicts_with = "full")]
+    quick: bool,
+    /// All loads, longer, also with 100 clients.
+    #[arg(long)]
+    full: bool,
+    /// The client; wire always sends watches, keep-alives and the puts during maintenance.
+    #[arg(long, default_value = "tonic")]
+    generator: Generator,
+    /// The sizes of clusters.
+    #[arg(long, default_value = "1,3", value_delimiter = ',', action = Set)]
+    members: Vec<usize>,
+    /// The runs of each server.
+    #[arg(long)]
+    rounds: Option<usize>,
+    /// The duration of each measurement.
+    #[arg(long)]
+    seconds: Option<u64>,
+    /// The numbers of concurrent clients; default: 1,1000.
+    #[arg(long, value_delimiter = ',', action = Set)]
+    clients: Option<Vec<usize>>,
+    /// The connections that the clients share.
+    #[arg(long)]
+    connections: Option<usize>,
+    /// The keys for most loads.
+    #[arg(long)]
+    keys: Option<usize>,
+    /// The keys for the loads million and restart.
+    #[arg(long)]
+    keys_max: Option<usize>,
+    /// The folder for versus.md, versus.json and *.svg. They are updated after each step.
+    #[arg(long)]
+    output: Option<PathBuf>,
 }
 
-impl Plan {
-    /// An empty report for these servers.
-    pub fn report(&self, sides: &[Side]) -> Report {
-        let cores = thread::available_parallelism().map_or(1, usize::from);
-        let conditions = format!(
-            "{cores} cores, shared by all members and the generator; values of {VALUE_BYTES} bytes \
-             that cannot be compressed; {} keys; {} of {:?} a load; {}; generator: {}.",
-            self.keys,
-            plural(self.rounds, "round"),
-            self.measured,
-            plural(self.connections, "connection"),
-            self.generator.name()
-        );
-        let servers = sides.iter().map(|side| side.name.clone()).collect();
-        Report { servers, conditions, ..Report::default() }
+impl Versus {
+    /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let plan = self.plan()?;
+        let mut sides = match &self.reference {
+            Some(references) => self.tested.after(references.split(','))?,
+            None if self.authenticated => vec![self.tested.side()?; 2],
+            None => self.tested.after([ETCD])?,
+        };
+        if let Some(tested) = sides.last_mut().filter(|_| self.authenticated) {
+            tested.name += " with authentication";
+            tested.authenticated = true;
+        }
+        eprintln!("this takes {}", about(plan.estimate(sides.len())));
+        Ok(compare(&sides, &plan, self.output.clone()).finish())
+    }
+
+    fn plan(&self) -> Result<Plan, Broken> {
+        let base = match (self.quick, self.full) {
+            (true, _) => Plan::quick(),
+            (_, true) => Plan::full(),
+            _ => Plan::usual(),
+        };
+        let trials = match &self.loads {
+            Some(names) => Trial::parse(names).map_err(Broken)?,
+            None if self.authenticated => vec![Trial::Get, Trial::Put],
+            None => base.trials,
+        };
+        if let Some(unfit) = trials.iter().find(|trial| self.authenticated && !trial.is_for_users())
+        {
+            return Err(Broken(format!("--authenticated does not support {}", unfit.name())));
+        }
+        let measured = self.seconds.filter(|n| *n > 0).map_or(base.measured, Duration::from_secs);
+        let plan = Plan {
+            trials,
+            members: self.members.clone(),
+            rounds: self.rounds.unwrap_or(base.rounds),
+            clients: self.clients.clone().unwrap_or(base.clients),
+            connections: self.connections.unwrap_or(base.connections),
+            keys: self.keys.unwrap_or(base.keys),
+            keys_max: self.keys_max.unwrap_or(base.keys_max),
+            warmup: base.warmup.min(measured / 2),
+            measured,
+            weather: None,
+            generator: self.generator,
+        };
+        if plan.keys == 0 || plan.keys_max <= plan.keys {
+            return Err(Broken("--keys must be at least 1, and less than --keys-max".to_owned()));
+        }
+        Ok(plan)
     }
 }
 
-/// Runs the plan with each server in turn. A failure ends the current stage only and is added to
-/// the report.
-pub fn compare(sides: &[Side], plan: &Plan, recorder: &mut Recorder) {
-    let mut stages: Vec<Stage> = plan.trials.iter().map(|trial| trial.stage()).collect();
-    stages.dedup();
-    for round in 1..=plan.rounds {
-        for &members in &plan.members {
-            for (position, side) in sides.iter().enumerate() {
-                let words = format!(
-                    "round {round}/{}, {}, {}",
-                    plan.rounds,
-                    plural(members, "member"),
-                    side.name
-                );
-                recorder.begin_turn(position, members, words);
-                for &stage in &stages {
-                    let mut turn = Turn {
-                        plan,
-                        members,
-                        recorder,
-                        seconds_with_few: None,
-                        resident_with_few: None,
-                    };
-                    if let Err(Broken(reason)) = attempt(|| turn.take(side, stage)) {
-                        recorder.fail(&reason);
-                    }
-                }
-            }
+fn durations() -> String {
+    let plans = [Plan::usual(), Plan::quick(), Plan::full()];
+    let [usual, quick, full] = plans.map(|plan| about(plan.estimate(2)));
+    format!("On two cores this takes {usual}, with --quick {quick}, with --full {full}.")
+}
+
+/// Runs the plan with each server in turn. A failure ends the current stage only.
+pub(crate) fn compare(sides: &[Side], plan: &Plan, folder: Option<PathBuf>) -> Runner {
+    let mut runner = Runner::new(Report::new(names(sides), &plan.settings()));
+    (runner.folder, runner.planned) = (folder, Some(plan.estimate(sides.len())));
+    for &members in &plan.members {
+        runner.members = Some(members);
+        for trials in plan.stages() {
+            let stage = trials[0].stage();
+            runner.turns(&Trial::list(trials), sides, plan.rounds, |runner, side| {
+                // The members must stop before their network is removed.
+                let link = plan.weather.map(|weather| Link::make(members, weather)).transpose()?;
+                let places = link.as_ref().map_or(&[][..], Link::places);
+                let cluster = side.start_at(places, members, stage.flags());
+                Turn { plan, members, runner, cluster, with_few: Vec::new() }.take(side, trials)
+            });
         }
     }
-}
-
-/// The message of a panic.
-pub(crate) fn reason(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
+    // The last step can have failed.
+    runner.done(Duration::ZERO);
+    runner
 }
 
 /// One stage of one server, with a new cluster.
 struct Turn<'a> {
     plan: &'a Plan,
     members: usize,
-    recorder: &'a mut Recorder,
-    /// Seconds that the first restart took, with few keys.
-    seconds_with_few: Option<f64>,
-    /// Resident MiB at the first measurement, with few keys.
-    resident_with_few: Option<f64>,
+    runner: &'a mut Runner,
+    cluster: Cluster,
+    /// The first values that [`Turn::note_growth`] has received, with few keys.
+    with_few: Vec<(&'static str, f64)>,
 }
 
 impl Turn<'_> {
-    fn take(&mut self, side: &Side, stage: Stage) -> Result<(), Broken> {
-        let own = side.flags.iter().map(String::as_str);
-        let flags: Vec<&str> = FLAGS.iter().chain(stage.flags()).copied().chain(own).collect();
-        // Declared before `cluster`, because the members must stop before their network is removed.
-        let link =
-            self.plan.weather.map(|weather| Link::make(self.members, weather)).transpose()?;
-        let places = link.as_ref().map_or(&[][..], Link::places);
-        // The disk may still write the data of the previous server, which would delay the syncs of
-        // this one.
-        rustix::fs::sync();
-        let mut cluster = Cluster::prepare_at(places, &side.server, self.members, &flags);
-        cluster.start_all();
-        cluster.leader();
+    /// Runs trials that have the same stage.
+    fn take(mut self, side: &Side, trials: &[Trial]) -> Result<(), Broken> {
         if side.authenticated {
-            cluster.user = Some(users::enable(&mut self.pool(&mut cluster)?)?);
+            self.cluster.user = Some(users::enable(&mut self.pool()?)?);
         }
-        let Plan { keys, keys_max, .. } = *self.plan;
-        match stage {
-            Stage::Few => {
-                if self.plan.has(Trial::Idle) {
-                    self.idle(&mut cluster)?;
-                }
-                self.fill(&mut cluster, 0, keys)?;
-                self.recorder.done(self.plan.stage_estimate(stage, self.members));
-                for &trial in self.plan.trials.iter().filter(|trial| trial.stage() == stage) {
-                    self.ask(&mut cluster, trial)?;
-                    self.recorder.done(self.plan.trial_estimate(trial, self.members));
-                }
-            }
-            Stage::Upkeep => {
-                for _ in 0..HISTORY {
-                    self.fill(&mut cluster, 0, keys)?;
-                }
-                self.recorder.done(self.plan.stage_estimate(stage, self.members));
-                self.upkeep(&mut cluster)?;
-                self.recorder.done(self.plan.trial_estimate(Trial::Maintenance, self.members));
-            }
-            Stage::Unsynced => {
-                self.fill(&mut cluster, 0, keys)?;
-                self.recorder.done(self.plan.stage_estimate(stage, self.members));
-                let load = Load::Put { keys, value_bytes: VALUE_BYTES };
-                for &clients in &self.plan.clients {
-                    self.run(&mut cluster, "put without syncs", load, clients)?;
-                }
-                self.recorder.done(self.plan.trial_estimate(Trial::Unsynced, self.members));
-            }
-            Stage::Trimmed => {
-                self.fill(&mut cluster, 0, keys)?;
-                self.recorder.done(self.plan.stage_estimate(stage, self.members));
-                self.join(&mut cluster, keys)?;
-                self.recorder.done(self.plan.trial_estimate(Trial::Join, self.members));
-            }
-            Stage::Many => {
-                self.fill(&mut cluster, 0, keys)?;
-                self.weigh(&mut cluster, keys)?;
-                self.fill(&mut cluster, keys, keys_max)?;
-                self.recorder.done(self.plan.stage_estimate(stage, self.members));
-                self.weigh(&mut cluster, keys_max)?;
-                // `weigh` has already run these trials.
-                for &trial in self.plan.trials.iter().filter(|trial| trial.stage() == stage) {
-                    self.recorder.done(self.plan.trial_estimate(trial, self.members));
-                }
-            }
+        if trials.contains(&Trial::Idle) {
+            self.idle()?;
+        }
+        let (stage, Plan { keys, keys_max, .. }) = (trials[0].stage(), self.plan);
+        let versions = if stage == Stage::Upkeep { HISTORY } else { 1 };
+        for _ in 0..versions {
+            self.fill(0, *keys)?;
+        }
+        if stage == Stage::Many {
+            self.weigh(*keys)?;
+            self.fill(*keys, *keys_max)?;
+            self.weigh(*keys_max)?;
+        }
+        self.runner.done(self.plan.stage_estimate(stage, self.members));
+        for &trial in trials {
+            self.ask(trial)?;
+            self.runner.done(self.plan.trial_estimate(trial, self.members));
         }
         Ok(())
     }
 
     /// Measures the memory of members that have only been started.
-    fn idle(&mut self, cluster: &mut Cluster) -> Result<(), Broken> {
+    fn idle(&mut self) -> Result<(), Broken> {
         thread::sleep(IDLE);
-        let usage = Usage::of(&pids(cluster))?;
+        let usage = Usage::of(&pids(&mut self.cluster))?;
         let each = MIB * self.members as f64;
-        self.recorder.note("idle, each", Measure::ResidentMib, usage.resident_bytes as f64 / each);
+        note(self.runner, "idle, each", "resident MiB", usage.resident_bytes as f64 / each);
         let anonymous = usage.anonymous_bytes as f64 / each;
-        self.recorder.note("idle, each", Measure::AnonymousMib, anonymous);
+        note(self.runner, "idle, each", "of it anonymous", anonymous);
         Ok(())
     }
 
-    /// Runs a trial of [`Stage::Few`].
-    fn ask(&mut self, cluster: &mut Cluster, trial: Trial) -> Result<(), Broken> {
+    /// Runs a trial on a filled cluster.
+    fn ask(&mut self, trial: Trial) -> Result<(), Broken> {
         let keys = self.plan.keys;
         let value_bytes = VALUE_BYTES;
         let (name, load) = match trial {
             Trial::Page => {
                 let name = format!("page of {PAGE_LEN} of {keys} keys");
                 let load = Load::Page { keys, limit: PAGE_LEN };
-                return self.run(cluster, &name, load, PAGE_CLIENTS);
+                return self.run(&name, load, PAGE_CLIENTS);
             }
             Trial::Range => {
                 let name = format!("whole range of {keys} keys");
-                return self.run(cluster, &name, Load::Range { keys }, 1);
+                return self.run(&name, Load::Range { keys }, 1);
             }
             Trial::Get => ("linearizable get", Load::Get { keys, serializable: false }),
             Trial::SerializableGet => ("serializable get", Load::Get { keys, serializable: true }),
@@ -246,56 +257,46 @@ impl Turn<'_> {
             Trial::Put1k => ("put of 1 KiB", Load::Put { keys, value_bytes: LARGE_VALUE_BYTES }),
             Trial::Mix => ("nine gets for a put", Load::Mix { keys, value_bytes }),
             Trial::Txn => ("transaction", Load::Txn { keys, value_bytes }),
-            Trial::Watch => return self.watch(cluster, None),
+            Trial::Watch => return self.watch(None),
             Trial::FanOut => {
-                for fan_out in FAN_OUTS {
-                    self.watch(cluster, Some(fan_out))?;
-                }
-                return Ok(());
+                return FAN_OUTS.into_iter().try_for_each(|crowd| self.watch(Some(crowd)));
             }
-            Trial::FanOut10k => return self.watch(cluster, Some(FAN_OUT_10K)),
-            Trial::Lease => return self.keep_alives(cluster),
-            Trial::Idle
-            | Trial::Maintenance
-            | Trial::Million
-            | Trial::Restart
-            | Trial::Unsynced
-            | Trial::Join => return Ok(()),
+            Trial::FanOut10k => return self.watch(Some(FAN_OUT_10K)),
+            Trial::Lease => return self.keep_alives(),
+            Trial::Unsynced => ("put without syncs", Load::Put { keys, value_bytes }),
+            Trial::Maintenance => return self.upkeep(),
+            Trial::Join => return self.join(keys),
+            // These are measured before the cluster is filled, or meanwhile.
+            Trial::Idle | Trial::Million | Trial::Restart => return Ok(()),
         };
         for &clients in &self.plan.clients {
-            self.run(cluster, name, load, clients)?;
+            self.run(name, load, clients)?;
         }
         Ok(())
     }
 
-    fn run(
-        &mut self,
-        cluster: &mut Cluster,
-        name: &str,
-        load: Load,
-        clients: usize,
-    ) -> Result<(), Broken> {
+    fn run(&mut self, name: &str, load: Load, clients: usize) -> Result<(), Broken> {
         let Plan { warmup, measured, .. } = *self.plan;
-        let pids = pids(cluster);
-        let mut pool = self.pool(cluster)?;
-        let before = disk_written(cluster.path())?;
+        let pids = pids(&mut self.cluster);
+        let mut pool = self.pool()?;
+        let before = disk_written(self.cluster.path())?;
         let amount = Amount { clients, warmup, measured };
         let outcome = match self.plan.generator {
             Generator::Wire => run(&mut pool, load, amount, &pids)?,
             Generator::Tonic => {
-                let token = cluster.user.map(|_| users::token(&mut pool, users::CLIENT));
+                let token = self.cluster.user.map(|_| users::token(&mut pool, users::CLIENT));
                 let destination = Destination {
-                    endpoints: leader_first(cluster),
+                    endpoints: leader_first(&mut self.cluster),
                     connections: self.plan.connections,
                     token: token.transpose()?,
                 };
                 ordinary::run(&destination, load, amount, &pids)?
             }
         };
-        let after = disk_written(cluster.path())?;
+        let after = disk_written(self.cluster.path())?;
         let far = if self.plan.weather.is_some() { " over a bad link" } else { "" };
         let name = format!("{name}{far}, {}", plural(clients, "client"));
-        self.recorder.note_outcome(&name, &outcome);
+        note_outcome(self.runner, &name, &outcome);
         if matches!(load, Load::Put { .. } | Load::Txn { .. }) {
             self.note_written(&name, before, after, outcome.answered_ever as f64);
         }
@@ -305,17 +306,13 @@ impl Turn<'_> {
     fn note_written(&mut self, name: &str, before: Option<u64>, after: Option<u64>, each: f64) {
         if let (Some(before), Some(after)) = (before, after) {
             let written = (after - before) as f64 / 1_024.0 / each;
-            self.recorder.note(name, Measure::WrittenKib, written);
+            note(self.runner, name, "KiB written each", written);
         }
     }
 
     /// Measures the latency of events: for one watcher that receives each put before the next one
     /// is sent, or for a `crowd` and puts at a steady rate.
-    fn watch(
-        &mut self,
-        cluster: &mut Cluster,
-        crowd: Option<(usize, usize, u32)>,
-    ) -> Result<(), Broken> {
+    fn watch(&mut self, crowd: Option<(usize, usize, u32)>) -> Result<(), Broken> {
         let (watchers, streams, _) = crowd.unwrap_or((1, 1, 0));
         let watching = Watching {
             watchers,
@@ -325,165 +322,201 @@ impl Turn<'_> {
             warmup: self.plan.warmup,
             measured: self.plan.measured,
         };
-        let pids = pids(cluster);
-        let outcome = watch(&mut self.pool(cluster)?, watching, &pids)?;
+        let pids = pids(&mut self.cluster);
+        let outcome = watch(&mut self.pool()?, watching, &pids)?;
         let name = match crowd {
             None => "one watcher, one put after the other".to_owned(),
             Some((.., rate)) => format!("{watchers} watchers of {rate} puts a second"),
         };
-        self.recorder.note_outcome(&name, &outcome);
+        note_outcome(self.runner, &name, &outcome);
         Ok(())
     }
 
-    fn keep_alives(&mut self, cluster: &mut Cluster) -> Result<(), Broken> {
+    fn keep_alives(&mut self) -> Result<(), Broken> {
         let Plan { warmup, measured, .. } = *self.plan;
-        let pids = pids(cluster);
+        let pids = pids(&mut self.cluster);
         let amount = Amount { clients: KEEP_ALIVES, warmup, measured };
-        let outcome = keep_alives(&mut self.pool(cluster)?, LEASES, amount, &pids)?;
-        self.recorder.note_outcome(&format!("keep-alives of {LEASES} leases"), &outcome);
+        let outcome = keep_alives(&mut self.pool()?, LEASES, amount, &pids)?;
+        note_outcome(self.runner, &format!("keep-alives of {LEASES} leases"), &outcome);
         Ok(())
     }
 
-    fn upkeep(&mut self, cluster: &mut Cluster) -> Result<(), Broken> {
+    fn upkeep(&mut self) -> Result<(), Broken> {
         let steady = Steady {
             per_second: STEADY_PUTS,
             keys: self.plan.keys,
             value_bytes: VALUE_BYTES,
             phase: self.plan.measured,
         };
-        let pids = pids(cluster);
-        let upkeep = upkeep(&mut self.pool(cluster)?, steady, self.members, &pids)?;
+        let pids = pids(&mut self.cluster);
+        let upkeep = upkeep(&mut self.pool()?, steady, self.members, &pids)?;
         let load = format!("{STEADY_PUTS} puts a second");
-        let (p99, longest) = {
-            let calm = &upkeep.calm.outcome.latencies;
-            (calm.quantile(0.99).as_secs_f64(), calm.longest().as_secs_f64())
-        };
-        self.recorder.note_phase(&format!("{load} in calm"), &upkeep.calm);
-        for (chore, phase) in
-            [("compaction", &upkeep.compaction), ("Defragment", &upkeep.defragment)]
+        note_phase(self.runner, &format!("{load} in calm"), &upkeep.calm);
+        let mut marks = Vec::new();
+        for (chore, phase) in [("compaction", upkeep.compaction), ("Defragment", upkeep.defragment)]
         {
             let load = format!("{load} during {chore}");
-            self.recorder.note_phase(&load, phase);
-            let latencies = &phase.outcome.latencies;
-            let p99 = latencies.quantile(0.99).as_secs_f64() / p99;
-            self.recorder.note(&load, Measure::P99ToCalm, p99);
-            let longest = latencies.longest().as_secs_f64() / longest;
-            self.recorder.note(&load, Measure::LongestToCalm, longest);
-            self.recorder.note(&load, Measure::Seconds, phase.chore.as_secs_f64());
+            note_phase(self.runner, &load, &phase);
+            for (name, share) in [("p99 ÷ calm p99", 0.99), ("longest ÷ calm longest", 1.0)] {
+                let calm = upkeep.calm.outcome.latencies.quantile_ms(share);
+                note(self.runner, &load, name, phase.outcome.latencies.quantile_ms(share) / calm);
+            }
+            note(self.runner, &load, "seconds", phase.chore.as_secs_f64());
+            marks.push((chore, phase.began.as_secs_f64()));
         }
-        self.recorder.note_timeline(&load, upkeep);
+        let (case, server) = (self.runner.case(&load), self.runner.server);
+        let longest_ms = upkeep.timeline.iter().map(|time| time.as_secs_f64() * 1e3).collect();
+        self.runner.report.timelines.push(Timeline { case, server, longest_ms, marks });
         Ok(())
     }
 
     /// Measures memory and disk space with this number of keys, and the time of a restart.
-    fn weigh(&mut self, cluster: &mut Cluster, keys: usize) -> Result<(), Broken> {
+    fn weigh(&mut self, keys: usize) -> Result<(), Broken> {
         let name = format!("{keys} keys");
         if self.plan.has(Trial::Million) {
-            let resident = self.note_memory(&name, cluster)?;
-            match self.resident_with_few {
-                None => self.resident_with_few = Some(resident),
-                Some(few) => self.recorder.note(&name, Measure::ResidentToFew, resident / few),
-            }
+            let resident = self.note_memory(&name)?;
+            self.note_growth(&name, "resident ÷ that with few keys", resident);
             let (mut files, mut engines) = (0, 0);
-            for member in &cluster.members {
+            for member in &self.cluster.members {
                 files += bytes_below(&member.data_dir)?;
                 engines += engine_bytes(&member.data_dir.join("member"))?;
             }
-            self.recorder.note(&name, Measure::DiskMib, files as f64 / MIB);
+            note(self.runner, &name, "disk MiB", files as f64 / MIB);
             let of_engines = format!("engine's files with {name}");
-            self.recorder.note(&of_engines, Measure::DiskMib, engines as f64 / MIB);
+            note(self.runner, &of_engines, "disk MiB", engines as f64 / MIB);
         }
         if self.plan.has(Trial::Restart) {
-            self.restart(&format!("restart with {name}"), cluster)?;
+            self.restart(&format!("restart with {name}"))?;
         }
         Ok(())
     }
 
     /// Kills all members, and measures the time from their start to the first linearizable get.
-    fn restart(&mut self, name: &str, cluster: &mut Cluster) -> Result<(), Broken> {
+    fn restart(&mut self, name: &str) -> Result<(), Broken> {
         thread::scope(|scope| {
-            for member in &mut cluster.members {
+            for member in &mut self.cluster.members {
                 scope.spawn(|| member.kill());
             }
         });
         let started = Instant::now();
-        for member in &mut cluster.members {
+        for member in &mut self.cluster.members {
             member.spawn();
         }
-        let endpoints = cluster.endpoints();
-        while !serves(&endpoints) {
-            if started.elapsed() > RESTART_MAX {
-                let reason = format!("{name}: no member serves a get after {RESTART_MAX:?}");
-                return Err(Broken(reason));
-            }
-            thread::sleep(ATTEMPT_INTERVAL);
-        }
-        let seconds = started.elapsed().as_secs_f64();
-        self.recorder.note(name, Measure::Seconds, seconds);
-        match self.seconds_with_few {
-            None => self.seconds_with_few = Some(seconds),
-            Some(few) => self.recorder.note(name, Measure::SecondsToFew, seconds / few),
-        }
-        for member in &mut cluster.members {
+        let endpoints = self.cluster.endpoints();
+        let seconds = seconds_until(name, started, || Ok(serves(&endpoints)))?;
+        note(self.runner, name, "seconds", seconds);
+        self.note_growth(name, "seconds ÷ those with few keys", seconds);
+        for member in &mut self.cluster.members {
             member.wait_until_ready();
         }
-        cluster.leader();
-        self.note_memory(name, cluster)?;
+        self.cluster.leader();
+        self.note_memory(name)?;
         Ok(())
     }
 
     /// Measures the time from a new member's start until it has the same revision as the others. It
     /// needs a snapshot, because the logs of the others are trimmed.
-    fn join(&mut self, cluster: &mut Cluster, keys: usize) -> Result<(), Broken> {
+    fn join(&mut self, keys: usize) -> Result<(), Broken> {
         let name = format!("a new member with {keys} keys");
-        let position = cluster.add(Joining::AsLearner);
+        let position = self.cluster.add(Joining::AsLearner);
         let started = Instant::now();
-        cluster.members[position].start();
-        while !have_same_revision(cluster)? {
-            if started.elapsed() > RESTART_MAX {
-                return Err(Broken(format!("{name}: still behind after {RESTART_MAX:?}")));
-            }
-            thread::sleep(ATTEMPT_INTERVAL);
-        }
-        self.recorder.note(&name, Measure::Seconds, started.elapsed().as_secs_f64());
+        self.cluster.members[position].start();
+        let seconds = seconds_until(&name, started, || have_same_revision(&mut self.cluster))?;
+        note(self.runner, &name, "seconds", seconds);
         Ok(())
     }
 
+    /// Remembers the first value of a figure, and adds the ratio of a later one to it.
+    fn note_growth(&mut self, load: &str, name: &'static str, value: f64) {
+        match self.with_few.iter().find(|(known, _)| *known == name) {
+            Some((_, few)) => note(self.runner, load, name, value / few),
+            None => self.with_few.push((name, value)),
+        }
+    }
+
     /// Adds the members' memory to the report, and returns the resident part in MiB.
-    fn note_memory(&mut self, name: &str, cluster: &mut Cluster) -> Result<f64, Broken> {
-        let usage = Usage::of(&pids(cluster))?;
+    fn note_memory(&mut self, name: &str) -> Result<f64, Broken> {
+        let usage = Usage::of(&pids(&mut self.cluster))?;
         let resident = usage.resident_bytes as f64 / MIB;
-        self.recorder.note(name, Measure::ResidentMib, resident);
-        self.recorder.note(name, Measure::AnonymousMib, usage.anonymous_bytes as f64 / MIB);
+        note(self.runner, name, "resident MiB", resident);
+        note(self.runner, name, "of it anonymous", usage.anonymous_bytes as f64 / MIB);
         Ok(resident)
     }
 
-    fn fill(&mut self, cluster: &mut Cluster, from: usize, to: usize) -> Result<(), Broken> {
-        let pids = pids(cluster);
-        let mut pool = self.pool(cluster)?;
-        let before = disk_written(cluster.path())?;
+    fn fill(&mut self, from: usize, to: usize) -> Result<(), Broken> {
+        let pids = pids(&mut self.cluster);
+        let mut pool = self.pool()?;
+        let before = disk_written(self.cluster.path())?;
         let outcome = fill(&mut pool, from, to, VALUE_BYTES, &pids)?;
         if to == self.plan.keys_max {
-            let after = disk_written(cluster.path())?;
+            let after = disk_written(self.cluster.path())?;
             let Outcome { servers, measured, .. } = outcome;
             let (name, keys) = (format!("fill up to {to} keys"), (to - from) as f64);
-            self.recorder.note(&name, Measure::PerSecond, keys / measured.as_secs_f64());
+            note(self.runner, &name, "per second", keys / measured.as_secs_f64());
             let cpu = servers.cpu_seconds * 1_000.0 / keys;
-            self.recorder.note(&name, Measure::CpuPerThousand, cpu);
+            note(self.runner, &name, "CPU s per 1,000", cpu);
             self.note_written(&name, before, after, keys);
         }
         Ok(())
     }
 
     /// Connects to all members. Waits until earlier requests are done.
-    fn pool(&self, cluster: &mut Cluster) -> Result<Pool, Broken> {
-        let mut pool = Pool::open(&leader_first(cluster), self.plan.connections)?;
-        if cluster.user.is_some() {
+    fn pool(&mut self) -> Result<Pool, Broken> {
+        let mut pool = Pool::open(&leader_first(&mut self.cluster), self.plan.connections)?;
+        if self.cluster.user.is_some() {
             users::log_in(&mut pool)?;
         }
         pool.settle()?;
         Ok(pool)
     }
+}
+
+fn note(runner: &mut Runner, load: &str, name: &str, value: f64) {
+    runner.add(load, &[Figure::usual(name, value).expect("it lists each figure of this module")]);
+}
+
+/// Adds throughput, latencies and CPU time of a load.
+fn note_outcome(runner: &mut Runner, load: &str, outcome: &Outcome) {
+    runner.step(load, |_| outcome.require_success().map(drop));
+    if outcome.answered == 0 {
+        return runner.fail(load, "no response in the measured time");
+    }
+    note(runner, load, "per second", outcome.per_second());
+    note_latencies(runner, load, outcome);
+    note(runner, load, "CPU s per 1,000", outcome.cpu_per_thousand());
+    note(runner, load, "generator's CPU µs each", outcome.own_cpu_us());
+}
+
+/// Adds the latencies of the puts that were due in a phase of [`upkeep`].
+fn note_phase(runner: &mut Runner, load: &str, Phase { outcome, .. }: &Phase) {
+    runner.step(load, |_| outcome.require_success().map(drop));
+    note_latencies(runner, load, outcome);
+    note(runner, load, "longest ms", outcome.latencies.quantile_ms(1.0));
+    if outcome.answered > 0 {
+        note(runner, load, "CPU s per 1,000", outcome.cpu_per_thousand());
+    }
+}
+
+fn note_latencies(runner: &mut Runner, load: &str, outcome: &Outcome) {
+    for (name, share) in [("p50 ms", 0.5), ("p99 ms", 0.99), ("p99.9 ms", 0.999)] {
+        note(runner, load, name, outcome.latencies.quantile_ms(share));
+    }
+    runner.report.add_curve(runner.server, runner.case(load), &outcome.latencies);
+}
+
+/// The seconds from `started` until a restart or a join is complete.
+fn seconds_until(
+    name: &str,
+    started: Instant,
+    mut is_complete: impl FnMut() -> Result<bool, Broken>,
+) -> Result<f64, Broken> {
+    while !is_complete()? {
+        if started.elapsed() > RESTART_MAX {
+            return Err(Broken(format!("{name}: not complete after {RESTART_MAX:?}")));
+        }
+        thread::sleep(ATTEMPT_INTERVAL);
+    }
+    Ok(started.elapsed().as_secs_f64())
 }
 
 /// Whether any member serves a linearizable get.
@@ -502,30 +535,18 @@ fn have_same_revision(cluster: &mut Cluster) -> Result<bool, Broken> {
     Ok(revisions.all(|revision| Some(revision) == first))
 }
 
-/// The endpoints of all members. The leader comes first, so that a single client is connected to
-/// it.
-pub(crate) fn leader_first(cluster: &mut Cluster) -> Vec<String> {
-    let mut endpoints = cluster.endpoints();
-    endpoints.rotate_left(cluster.leader());
-    endpoints
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Runs a measurement. `integration` panics if a server does not start or behave as expected, and
-/// this function returns the panic as an error.
-pub(crate) fn attempt<T>(measure: impl FnOnce() -> Result<T, Broken>) -> Result<T, Broken> {
-    catch_unwind(AssertUnwindSafe(measure)).unwrap_or_else(|panic| Err(Broken(reason(&*panic))))
-}
-
-/// Starts a cluster with the flags of all servers and of this one.
-pub(crate) fn start(side: &Side, members: usize) -> Cluster {
-    let flags: Vec<&str> = FLAGS.into_iter().chain(side.flags.iter().map(String::as_str)).collect();
-    // The disk may still write the data of the previous server.
-    rustix::fs::sync();
-    let mut cluster = Cluster::start_of(&side.server, members, &flags);
-    cluster.leader();
-    cluster
-}
-
-pub(crate) fn pids(cluster: &mut Cluster) -> Vec<u32> {
-    cluster.members.iter_mut().map(|member| member.process().pid()).collect()
+    #[test]
+    fn a_failed_load_is_reported_without_figures() {
+        let mut runner = Runner::new(Report::new(vec!["a".to_owned()], "here"));
+        let mut outcome = Outcome::default();
+        outcome.fail("too many".to_owned());
+        note_outcome(&mut runner, "put", &outcome);
+        let Report { lines, failures, .. } = runner.report;
+        assert_eq!((lines.len(), failures.len()), (0, 2));
+        assert_eq!(failures[0], "put, a: 1 failed requests, the last one with: too many");
+    }
 }

@@ -31,6 +31,18 @@ pub(crate) fn behind(prefix: &str) -> Vec<u8> {
     end
 }
 
+/// A watcher of all keys with this prefix. The revision 0 stands for the next one.
+pub(crate) fn watch_of(prefix: &str, start_revision: i64) -> WatchCreateRequest {
+    let (key, range_end) = (prefix.to_owned().into(), behind(prefix).into());
+    WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }
+}
+
+/// The encoded request that creates such a watcher.
+pub(crate) fn creation(prefix: &str, start_revision: i64) -> Vec<u8> {
+    let create = RequestUnion::CreateRequest(watch_of(prefix, start_revision));
+    framed(&WatchRequest { request_union: Some(create) })
+}
+
 /// This bit is set in the tokens of watch streams. The token of a put is its number.
 const STREAM: u64 = 1 << 63;
 
@@ -39,19 +51,19 @@ const TAIL_MAX: Duration = Duration::from_secs(60);
 
 /// The number of watchers, and the rate and duration of the puts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Watching {
+pub(crate) struct Watching {
     /// How many watches there are. All of them watch all keys.
-    pub watchers: usize,
+    pub(crate) watchers: usize,
     /// How many streams they share.
-    pub streams: usize,
+    pub(crate) streams: usize,
     /// Puts per second. With `None`, the next put follows when all watchers have received the last.
-    pub per_second: Option<u32>,
+    pub(crate) per_second: Option<u32>,
     /// The length of the values in bytes.
-    pub value_bytes: usize,
+    pub(crate) value_bytes: usize,
     /// How long puts are sent before the measurement.
-    pub warmup: Duration,
+    pub(crate) warmup: Duration,
     /// How long the events are measured.
-    pub measured: Duration,
+    pub(crate) measured: Duration,
 }
 
 /// Creates watches and sends puts. Measures the time from when each put was due until each watcher
@@ -60,7 +72,7 @@ pub struct Watching {
 /// # Errors
 ///
 /// If a connection breaks, or a watch cannot be created.
-pub fn watch(pool: &mut Pool, watching: Watching, pids: &[u32]) -> Result<Outcome, Broken> {
+pub(crate) fn watch(pool: &mut Pool, watching: Watching, pids: &[u32]) -> Result<Outcome, Broken> {
     let mut watch = Watch::new(watching);
     watch.create(pool)?;
     let begin = Instant::now() + watching.warmup;
@@ -132,13 +144,7 @@ impl Watch {
     }
 
     fn create(&mut self, pool: &mut Pool) -> Result<(), Broken> {
-        let create = WatchCreateRequest {
-            key: self.prefix.clone().into(),
-            range_end: behind(&self.prefix).into(),
-            ..WatchCreateRequest::default()
-        };
-        let request =
-            framed(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
+        let request = creation(&self.prefix, 0);
         let deadline = Instant::now() + TAIL_MAX;
         for n in 0..self.watching.streams {
             // The first connection is for puts only, unless it is the only one.
@@ -212,7 +218,7 @@ impl Watch {
     }
 
     fn turn(&mut self, pool: &mut Pool, until: Instant) -> Result<(), Broken> {
-        pool.turn(until, &mut |_, event, streams| self.on(event, streams))?;
+        pool.turn(until, &mut |event, streams| self.on(event, streams))?;
         self.broken.take().map_or(Ok(()), Err)
     }
 

@@ -4,12 +4,12 @@
 //! depend less on the machine than times do. This needs the permission to trace processes.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use super::profile::{answered, await_ready, start_member, url};
+use harness::MemberSetup;
+
+use super::profile::{answered, generator, start_filled};
 use crate::build::output;
-
-const PORT: u16 = 24_579;
 
 /// The duration of a measurement.
 const SECONDS: &str = "3";
@@ -37,16 +37,12 @@ pub(crate) fn run(programs: &Path, arguments: &[String]) -> Result<(), String> {
     let load = arguments.first().map_or("put", String::as_str);
     let ours = programs.join("etcdd");
     let server = arguments.get(1).map_or(ours.as_path(), Path::new);
-    let folder = tempfile::tempdir()
-        .map_err(|error| format!("a temporary folder cannot be created: {error}"))?;
-    let log = folder.path().join("log");
-    let mut member = start_member(&mut Command::new(server), PORT, folder.path(), &log)
-        .map_err(|error| format!("{} cannot be run: {error}", server.display()))?;
-    let counted = count(programs, &mut member, &log, load);
-    // The member must end even if the measurement has failed, so its result is checked later.
-    drop(member.kill());
-    drop(member.wait());
-    let [one, many] = counted?;
+    output(Command::new(server).arg("--version"))?;
+    let setup = MemberSetup::new("default");
+    let member = start_filled(programs, &setup, &mut Command::new(server))?;
+    let generator = generator(programs, &setup, load);
+    let [one, many] = CLIENTS.map(|clients| count(&generator, member.pid(), clients));
+    let (one, many) = (one?, many?);
     println!("| a {load} asks the kernel for | 1 client | 1000 clients |\n|---|---|---|");
     for (((what, _), one), many) in EVENTS.iter().zip(one).zip(many) {
         println!("| {what} | {one:.2} | {many:.3} |");
@@ -54,29 +50,14 @@ pub(crate) fn run(programs: &Path, arguments: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-fn count(
-    programs: &Path,
-    member: &mut Child,
-    log: &Path,
-    load: &str,
-) -> Result<[Vec<f64>; 2], String> {
-    await_ready(member, log)?;
-    let mut fill = Command::new(programs.join("etcdd-load"));
-    output(fill.args(["fill", &format!("--endpoints={}", url(PORT)), "--keys=20000"]))?;
-    let [one, many] = CLIENTS;
-    let one = count_with(programs, member.id(), load, one)?;
-    Ok([one, count_with(programs, member.id(), load, many)?])
-}
-
 /// The number of events per request, in the order of [`EVENTS`].
-fn count_with(programs: &Path, pid: u32, load: &str, clients: u32) -> Result<Vec<f64>, String> {
+fn count(generator: &Command, pid: u32, clients: u32) -> Result<Vec<f64>, String> {
     let names = EVENTS.iter().flat_map(|(_, names)| *names).copied().collect::<Vec<_>>();
     // `perf` starts the load generator and counts until it exits.
     let mut perf = Command::new("perf");
     perf.args(["stat", "--field-separator=;", &format!("--pid={pid}")]);
     perf.arg(format!("--event={}", names.join(",")));
-    perf.arg("--").arg(programs.join("etcdd-load")).arg(load);
-    perf.args([&format!("--endpoints={}", url(PORT)), "--keys=20000"]);
+    perf.arg("--").arg(generator.get_program()).args(generator.get_args());
     perf.args([&format!("--clients={clients}"), &format!("--seconds={SECONDS}")]);
     let done = perf.stdout(Stdio::piped()).stderr(Stdio::piped()).output();
     let done = done.map_err(|error| format!("perf (linux-perf) cannot be run: {error}"))?;

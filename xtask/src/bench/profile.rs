@@ -5,21 +5,20 @@
 //! timed. It does not contain the instructions of the kernel.
 
 use std::collections::HashMap;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
-use std::{fs, io};
+use std::process::Command;
+use std::time::Duration;
+
+use harness::{MemberSetup, Process, READY_LINE};
 
 use crate::build::output;
-
-const PORT: u16 = 24_379;
 
 /// The timeout for the start of a member. Programs run slowly in valgrind.
 const START_MAX: Duration = Duration::from_secs(120);
 
 /// The duration of the measurement.
-const SECONDS: u64 = 20;
+const SECONDS: &str = "--seconds=20";
 
 /// The rows of the result, each with a part of a function's name or file. A row counts the
 /// instructions of that function and of all functions that it calls. An indented row is part of the
@@ -51,16 +50,9 @@ const CALLS: [(&str, &[&str]); 2] = [
 /// Profiles the programs in this folder.
 pub(crate) fn run(programs: &Path, arguments: &[String]) -> Result<(), String> {
     let load = arguments.first().map_or("put", String::as_str);
-    let folder = tempfile::tempdir()
-        .map_err(|error| format!("a temporary folder cannot be created: {error}"))?;
-    let counts = folder.path().join("counts");
-    let log = folder.path().join("log");
-    let mut member = start(programs, folder.path(), &counts, &log)?;
-    let measured = measure(programs, &mut member, &log, load);
-    // The member must end even if the measurement has failed, so its result is checked later.
-    drop(member.kill());
-    drop(member.wait());
-    let answered = measured?;
+    let setup = MemberSetup::new("default");
+    let counts = setup.folder.path().join("counts");
+    let answered = measure(programs, &setup, &counts, load)?;
     // `callgrind` appends a number to the name of each dump.
     let counts = PathBuf::from(format!("{}.1", counts.display()));
     report(&annotated(&counts)?, load, answered)?;
@@ -72,72 +64,45 @@ pub(crate) fn run(programs: &Path, arguments: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-fn start(programs: &Path, folder: &Path, counts: &Path, log: &Path) -> Result<Child, String> {
+/// Puts the load on a member while instructions are counted. Returns the number of answered
+/// requests.
+fn measure(programs: &Path, setup: &MemberSetup, counts: &Path, load: &str) -> Result<u64, String> {
+    output(Command::new("valgrind").arg("--version"))
+        .map_err(|error| format!("valgrind (a package of that name) cannot be run: {error}"))?;
     let mut valgrind = Command::new("valgrind");
     valgrind.args(["--tool=callgrind", "--instr-atstart=no"]);
     valgrind.arg(format!("--callgrind-out-file={}", counts.display()));
     valgrind.arg(programs.join("etcdd"));
     // Avoids a warning for each request, because all requests are slow in valgrind.
     valgrind.arg("--warning-unary-request-duration=1h");
-    start_member(&mut valgrind, PORT, folder, log)
-        .map_err(|error| format!("valgrind (a package of that name) cannot be run: {error}"))
-}
-
-/// Starts the only member of a cluster. It listens for clients on this port, and for peers on the
-/// next one.
-pub(super) fn start_member(
-    command: &mut Command,
-    port: u16,
-    folder: &Path,
-    log: &Path,
-) -> io::Result<Child> {
-    let (client, peer) = (url(port), url(port + 1));
-    command
-        .arg(format!("--data-dir={}", folder.join("data").display()))
-        .args([
-            format!("--listen-client-urls={client}"),
-            format!("--advertise-client-urls={client}"),
-        ])
-        .args([format!("--listen-peer-urls={peer}"), format!("--initial-cluster=default={peer}")])
-        .arg(format!("--initial-advertise-peer-urls={peer}"))
-        .stderr(fs::File::create(log)?)
-        .spawn()
-}
-
-pub(super) fn url(port: u16) -> String {
-    format!("http://127.0.0.1:{port}")
-}
-
-/// Waits until a member's log says that it serves clients.
-pub(super) fn await_ready(member: &mut Child, log: &Path) -> Result<(), String> {
-    let begin = Instant::now();
-    while !fs::read_to_string(log).is_ok_and(|log| log.contains("ready to serve client requests")) {
-        if begin.elapsed() > START_MAX || !matches!(member.try_wait(), Ok(None)) {
-            return Err(format!("the member exited, or was not ready within {START_MAX:?}"));
-        }
-        sleep(Duration::from_millis(100));
-    }
-    Ok(())
-}
-
-/// Puts the load on the member while instructions are counted. Returns the number of answered
-/// requests.
-fn measure(programs: &Path, member: &mut Child, log: &Path, load: &str) -> Result<u64, String> {
-    await_ready(member, log)?;
-    let generator = |load: &str, more: &[&str]| {
-        let mut command = Command::new(programs.join("etcdd-load"));
-        command.arg(load).arg(format!("--endpoints={}", url(PORT))).arg("--keys=20000").args(more);
-        output(&mut command)
-    };
+    let member = start_filled(programs, setup, &mut valgrind)?;
     let control = |what: &[&str]| {
-        output(Command::new("callgrind_control").args(what).arg(member.id().to_string()))
+        output(Command::new("callgrind_control").args(what).arg(member.pid().to_string()))
     };
-    generator("fill", &[])?;
     control(&["--instr=on"])?;
-    let printed = generator(load, &["--clients=1000", &format!("--seconds={SECONDS}")])?;
+    let printed = output(generator(programs, setup, load).args(["--clients=1000", SECONDS]))?;
     control(&["--instr=off"])?;
     control(&["--dump"])?;
     answered(&printed)
+}
+
+/// Starts the only member of a cluster, and writes the keys of the loads.
+pub(super) fn start_filled(
+    programs: &Path,
+    setup: &MemberSetup,
+    server: &mut Command,
+) -> Result<Process, String> {
+    let member = setup.spawn(server);
+    member.wait_for_line(READY_LINE, START_MAX)?;
+    output(&mut generator(programs, setup, "fill"))?;
+    Ok(member)
+}
+
+/// The command that sends a load to the member.
+pub(super) fn generator(programs: &Path, setup: &MemberSetup, load: &str) -> Command {
+    let mut command = Command::new(programs.join("etcdd-load"));
+    command.args([load, &format!("--endpoints={}", setup.client_url), "--keys=20000"]);
+    command
 }
 
 /// The number of requests in the output of the generator. It includes the warm-up, because the

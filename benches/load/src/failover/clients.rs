@@ -9,8 +9,7 @@ use proto::etcdserverpb::{PutRequest, RangeRequest, StatusRequest, StatusRespons
 use super::history::History;
 use crate::pace::Pace;
 use crate::pool::Pool;
-use crate::request::{PUT, RANGE, STATUS};
-use crate::versus::VALUE_BYTES;
+use crate::request::{PUT, RANGE, STATUS, VALUE_BYTES};
 use crate::wire::{Broken, Event, framed};
 
 /// The requests of all clients together. The clients take turns, and a client that waits for a
@@ -98,7 +97,7 @@ impl Clients {
         }
         let (mut ended, mut statuses) = (Vec::new(), Vec::new());
         let next = pace.due(self.turn as u64);
-        let losses = self.pool.turn_with_losses(next, &mut |_, event, _| match event {
+        let losses = self.pool.turn_with_losses(next, &mut |event, _| match event {
             Event::Message { token: STATUS_TOKEN, body } => {
                 statuses.push(StatusResponse::decode(body));
             }

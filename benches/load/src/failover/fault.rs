@@ -1,13 +1,14 @@
 //! The faults, and how they are caused. Each works from outside, and so alike for all servers.
 
 use std::process::Command;
-use std::str::FromStr;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use integration::{Member, PATIENCE, Process};
 use rustix::process::Signal;
 
 use crate::link::{Link, Weather};
+use crate::options::Choice;
 use crate::wire::Broken;
 
 /// What `strace` prints when it traces all threads of a process.
@@ -20,9 +21,8 @@ const DELAY_SYNCS: &str = "inject=fsync,fdatasync:delay_enter=20s";
 const CALM: Weather = Weather { lost_percent: 0, delay: Duration::ZERO, seed: 0 };
 
 /// What happens to a member in a round.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[non_exhaustive]
-pub enum Fault {
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum Fault {
     /// The leader gets SIGKILL.
     Kill,
     /// The leader gets SIGSTOP.
@@ -40,29 +40,6 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 7] = [
-        Self::Kill,
-        Self::Freeze,
-        Self::Cut,
-        Self::Stall,
-        Self::Term,
-        Self::FollowerFreeze,
-        Self::FollowerStall,
-    ];
-
-    /// The name on the command line and in reports.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Kill => "kill",
-            Self::Freeze => "freeze",
-            Self::Cut => "cut",
-            Self::Stall => "stall",
-            Self::Term => "term",
-            Self::FollowerFreeze => "follower-freeze",
-            Self::FollowerStall => "follower-stall",
-        }
-    }
-
     pub(super) fn hits_leader(self) -> bool {
         !matches!(self, Self::FollowerFreeze | Self::FollowerStall)
     }
@@ -106,19 +83,6 @@ impl Fault {
     }
 }
 
-impl FromStr for Fault {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        Self::ALL.into_iter().find(|fault| fault.name() == name).ok_or_else(|| {
-            format!(
-                "unknown fault {name:?}; --faults takes {}",
-                Self::ALL.map(Self::name).join(",")
-            )
-        })
-    }
-}
-
 /// A fault that was caused. Dropping it ends a stall.
 #[derive(Debug)]
 pub(super) struct Hit {
@@ -150,20 +114,4 @@ fn try_strace() -> Result<(), Broken> {
     let idle = Process::spawn(&mut Command::new("cat"), None);
     let tracer = stall(idle.pid());
     tracer.wait_for_line(ATTACHED, PATIENCE).map(drop).map_err(Broken)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Fault;
-
-    #[test]
-    fn faults_are_found_by_name() {
-        for fault in Fault::ALL {
-            assert_eq!(fault.name().parse::<Fault>(), Ok(fault));
-        }
-        for name in ["", "Kill", "kill,term"] {
-            let error = name.parse::<Fault>().expect_err("no fault has this name");
-            assert!(error.contains("--faults takes kill,freeze,cut,"), "{error}");
-        }
-    }
 }

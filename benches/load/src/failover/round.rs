@@ -9,7 +9,7 @@ use super::clients::{Clients, TIMEOUT, key};
 use super::fault::Fault;
 use super::history::{Experience, Latency};
 use crate::link::Link;
-use crate::versus::Side;
+use crate::side::Side;
 use crate::wire::Broken;
 
 /// How long the load runs before the fault, at least.
@@ -104,7 +104,7 @@ impl Setup<'_> {
     /// leader's position and id.
     fn wait_until_connected(self, cluster: &mut Cluster) -> Result<(usize, u64), Broken> {
         eventually(PATIENCE, "connections between all members", || {
-            if let Err(interrupted) = self.check_signals() {
+            if let Err(interrupted) = check_signals(self.interrupted) {
                 return Ok(Err(interrupted));
             }
             for member in &cluster.members {
@@ -126,20 +126,13 @@ impl Setup<'_> {
         mut holds: impl FnMut(&Clients) -> Result<bool, Broken>,
     ) -> Result<bool, Broken> {
         while clients.now() < limit {
-            self.check_signals()?;
+            check_signals(self.interrupted)?;
             if holds(clients)? {
                 return Ok(true);
             }
             clients.step()?;
         }
         Ok(false)
-    }
-
-    fn check_signals(self) -> Result<(), Broken> {
-        if self.interrupted.load(Ordering::Relaxed) {
-            return Err(Broken("it was interrupted".to_owned()));
-        }
-        Ok(())
     }
 
     /// Finds the writers of which a put was lost or applied twice, by reading at this URL.
@@ -161,6 +154,13 @@ impl Setup<'_> {
         }
         violations
     }
+}
+
+pub(super) fn check_signals(interrupted: &AtomicBool) -> Result<(), Broken> {
+    if interrupted.load(Ordering::Relaxed) {
+        return Err(Broken("interrupted by a signal".to_owned()));
+    }
+    Ok(())
 }
 
 /// To how many peers a member is connected, according to its page of metrics.

@@ -9,11 +9,11 @@ use fastrand::Rng;
 use super::database::Database;
 use super::rows::RowResult;
 use super::servers::{CLUSTER, Program, Servers};
+use crate::figure::{Figure, Goal};
 use crate::ordinary::Stub;
 use crate::pace::Stop;
 use crate::paced;
 use crate::report::readable;
-use crate::targets::table::{Figure, Goal};
 use crate::wire::Broken;
 
 /// The sizes to which the cluster grows.

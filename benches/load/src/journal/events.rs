@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use proto::etcdserverpb::WatchResponse;
 use tokio::time::timeout_at;
 use tonic::Streaming;
 
@@ -13,13 +13,14 @@ use super::database::Database;
 use super::objects::{NEW_PREFIX, new_key};
 use super::rows::RowResult;
 use super::servers::{CLUSTER, Program, Servers};
+use crate::figure::{Figure, Goal};
 use crate::message::number_in;
 use crate::ordinary::{Stub, block_on};
 use crate::outcome::Outcome;
 use crate::pace::Stop;
 use crate::paced;
 use crate::targets::loads::WARMUP;
-use crate::targets::table::{Figure, Goal};
+use crate::watch::watch_of;
 use crate::wire::Broken;
 
 /// Puts per second. Eight seconds give sixteen events above the p99.
@@ -27,9 +28,6 @@ const RATE: u32 = 200;
 
 /// How long the watcher waits after the last put: three of kine's default intervals.
 const LATE_MAX: Duration = Duration::from_secs(3);
-
-/// The end of the range that begins at [`NEW_PREFIX`].
-const NEW_PREFIX_END: &str = "new0";
 
 /// kine finds the writes of other servers by polling, by default once a second.
 const FAST_POLL: &str = "--datastore-poll-interval=10ms";
@@ -69,18 +67,13 @@ fn run(
     servers.rest()?;
     // The puts use the connection 0, and the watcher opens the next one.
     let destination = &servers.destination(1);
-    let create = WatchCreateRequest {
-        key: NEW_PREFIX.into(),
-        range_end: NEW_PREFIX_END.into(),
-        ..WatchCreateRequest::default()
-    };
     let put = |mut stub: Stub, number: usize| async move {
         stub.put(new_key(number, &mut Rng::with_seed(number as u64))).await
     };
     let (begin, puts, arrivals) = thread::scope(|scope| {
         block_on(async move {
             let stub = destination.connect(1).await?;
-            let responses = stub.watch(create).await.map_err(Broken)?;
+            let responses = stub.watch(watch_of(NEW_PREFIX, 0)).await.map_err(Broken)?;
             let (begin, stop) = (Instant::now() + WARMUP, Stop::after(WARMUP + measured));
             let puts = scope.spawn(move || paced::run(destination, RATE, &stop, put));
             let arrivals = receive(responses, begin + measured + LATE_MAX).await?;
@@ -92,11 +85,7 @@ fn run(
     for reason in puts.into_iter().filter_map(|put| put.failure) {
         outcome.fail(reason);
     }
-    if outcome.answered == 0 {
-        let reason = outcome.failure.unwrap_or_default();
-        return Err(Broken(format!("no event in the measured time. {reason}")));
-    }
-    Ok(outcome)
+    outcome.require_answers()
 }
 
 /// Receives events until an instant. Returns the number of each one's key, and when it arrived.
@@ -148,7 +137,7 @@ mod tests {
         let puts = || [(1, start), (2, start + second)].into_iter();
         let arrivals = [(0, start), (1, start + second * 2), (2, start + second * 2), (0, start)];
         let all = delays(puts(), &arrivals[..3]);
-        assert_eq!((all.answered, all.failed, all.latencies.longest()), (2, 0, second * 2));
+        assert_eq!((all.answered, all.failed, all.latencies.quantile(1.0)), (2, 0, second * 2));
         assert_eq!(delays(puts(), &arrivals[..2]).failed, 1);
         assert_eq!(delays(puts(), &arrivals).failed, 1);
     }

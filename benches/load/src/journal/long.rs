@@ -10,16 +10,16 @@ use tokio::time::{sleep_until, timeout};
 use super::database::Database;
 use super::rows::RowResult;
 use super::servers::{CLUSTER, Program, Servers};
+use crate::figure::{Figure, Goal};
 use crate::message::key;
 use crate::ordinary::{Destination, Stub, block_on};
 use crate::pace::Stop;
 use crate::paced;
 use crate::report::{median, readable};
-use crate::request::PREFIX;
+use crate::request::{PREFIX, VALUE_BYTES};
+use crate::runner::attempt;
 use crate::targets::loads::KEYS;
-use crate::targets::table::{Figure, Goal};
 use crate::usage::MIB;
-use crate::versus::{VALUE_BYTES, attempt};
 use crate::wire::Broken;
 
 /// Updates per second, as in the load of a control plane. Other work can run beside it.
@@ -191,6 +191,6 @@ mod tests {
         tenths[8].p99_ms = 12.0;
         assert_eq!(values(&tenths), [2.0, 3.0, 40.0]);
         let text = details(&tenths, Duration::from_secs(60));
-        assert!(text.ends_with("| 10 | 32.0 | 50.0 | 64.0 | 20.0 | 41.0 | 40.0 |\n"), "{text}");
+        assert!(text.ends_with("| 10 | 32 | 50 | 64 | 20 | 41 | 40 |\n"), "{text}");
     }
 }

@@ -11,8 +11,7 @@ use proto::mvccpb::KeyValue;
 
 use crate::message::{key, number_in};
 use crate::ordinary::{Asker, Destination, Stub, block_on, random_value};
-use crate::request::{PREFIX, range_from, write_if_unchanged};
-use crate::versus::{PAGE_LEN, VALUE_BYTES};
+use crate::request::{PAGE_LEN, PREFIX, VALUE_BYTES, range_from, write_if_unchanged};
 use crate::wire::Broken;
 
 /// The prefix of keys that puts create. It is outside the range of the objects.

@@ -1,11 +1,16 @@
 //! The measurements, and the result of one.
 
-use crate::outcome::Outcome;
-use crate::targets::table::Figure;
+use clap::ValueEnum;
 
-/// A measurement on PostgreSQL that can be chosen by name.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum JournalRow {
+use crate::figure::{Figure, Goal};
+use crate::options::Choice;
+use crate::outcome::Outcome;
+use crate::runner::Runner;
+
+/// A measurement on PostgreSQL that can be chosen by name. The rows run in this order. Reads come
+/// first, because writes leave history in kine's table.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum JournalRow {
     /// Pages of 500 among 100,000 keys.
     Pages,
     /// Linearizable gets of 1,000 clients.
@@ -25,33 +30,6 @@ pub enum JournalRow {
 }
 
 impl JournalRow {
-    /// All rows, in the order in which they run. Reads come first, because writes leave history in
-    /// kine's table.
-    pub const ALL: [Self; 8] = [
-        Self::Pages,
-        Self::Gets,
-        Self::Put,
-        Self::Updates,
-        Self::Events,
-        Self::Members,
-        Self::Idle,
-        Self::Long,
-    ];
-
-    /// The name on the command line and in the table.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Pages => "pages",
-            Self::Gets => "gets",
-            Self::Put => "put",
-            Self::Updates => "updates",
-            Self::Events => "events",
-            Self::Members => "members",
-            Self::Idle => "idle",
-            Self::Long => "long",
-        }
-    }
-
     /// Whether kine is measured too.
     pub(super) fn is_compared(self) -> bool {
         self.shares_store() || self == Self::Events
@@ -75,9 +53,40 @@ pub(super) struct RowResult {
 }
 
 impl RowResult {
+    /// Adds the result of the current server. Failed requests of kine are only shown.
+    pub(super) fn report(self, row: JournalRow, runner: &mut Runner) {
+        let load = &row.name();
+        runner.add(load, &self.figures);
+        runner.report.notes.extend(Some(self.details).filter(|text| !text.is_empty()));
+        if let Some(reason) = self.failure {
+            runner.add(load, &[Figure("failed requests", self.failed as f64, Goal::AtMost(0.0))]);
+            let text = format!("the last failed request: {reason}");
+            if runner.is_tested() { runner.fail(load, &text) } else { runner.note(load, &text) }
+        }
+    }
+
     /// Adds the failed requests of a load.
     pub(super) fn count_failures(&mut self, outcome: &Outcome) {
         self.failed += outcome.failed;
         self.failure = outcome.failure.clone().or(self.failure.take());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::Report;
+
+    #[test]
+    fn failed_requests_of_both_servers_are_shown_and_only_those_of_etcdd_fail_the_run() {
+        let mut runner = Runner::new(Report::new(vec!["kine".into(), "etcdd".into()], "here"));
+        runner.turns("", &[200, 100], 1, |runner, &failed| {
+            let failure = Some("refused".to_owned());
+            RowResult { failed, failure, ..RowResult::default() }.report(JournalRow::Gets, runner);
+            Ok(())
+        });
+        assert_eq!(runner.report.notes, ["gets, kine: the last failed request: refused"]);
+        assert_eq!(runner.report.failures, ["gets, etcdd: the last failed request: refused"]);
+        assert!(runner.report.table().contains("| gets | failed requests | 200 | 100 "));
     }
 }

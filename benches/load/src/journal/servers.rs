@@ -14,10 +14,10 @@ use crate::fill::fill;
 use crate::message::DIGITS;
 use crate::ordinary::Destination;
 use crate::pool::Pool;
-use crate::request::PREFIX;
+use crate::request::{PREFIX, VALUE_BYTES};
+use crate::side::FLAGS;
 use crate::targets::loads::rest_within;
 use crate::usage::Usage;
-use crate::versus::{FLAGS, VALUE_BYTES};
 use crate::wire::Broken;
 
 /// The name of the cluster in rows that have only one.
@@ -115,13 +115,8 @@ impl<'a> Servers<'a> {
             database.sql(&kine_rows(keys));
             servers.start(&[CLUSTER], &[]);
         } else {
-            fill(
-                &mut Pool::open(&servers.destination(1).endpoints, 1)?,
-                0,
-                keys,
-                VALUE_BYTES,
-                &[],
-            )?;
+            let mut pool = Pool::open(&servers.destination(1).endpoints, 1)?;
+            fill(&mut pool, 0, keys, VALUE_BYTES, &[])?;
             database.sql("vacuum analyze");
         }
         let objects = Objects::read(&servers.destination(1), keys)?;

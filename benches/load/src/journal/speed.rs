@@ -7,11 +7,12 @@ use super::objects::{ObjectClient, Objects, Verb};
 use super::rows::{JournalRow, RowResult};
 use super::servers::Servers;
 use crate::closed::Amount;
+use crate::figure::{Figure, Goal};
+use crate::options::Choice;
 use crate::ordinary::run_askers;
 use crate::outcome::Outcome;
+use crate::request::PAGE_CLIENTS;
 use crate::targets::loads::{CLIENTS, CONNECTIONS, WARMUP};
-use crate::targets::table::{Figure, Goal};
-use crate::versus::PAGE_CLIENTS;
 use crate::wire::Broken;
 
 /// Measures one of the rows that share a store.
@@ -64,10 +65,7 @@ fn run(
     let before = servers.database.cpu_seconds()?;
     let client = |number| ObjectClient::new(objects, verb, number, amount.clients);
     let outcome = run_askers(&servers.destination(CONNECTIONS), client, amount, &servers.pids())?;
-    if outcome.answered == 0 {
-        let reason = outcome.failure.unwrap_or_default();
-        return Err(Broken(format!("{verb:?}: no response in the measured time. {reason}")));
-    }
+    let outcome = outcome.require_answers()?;
     let seconds = servers.database.cpu_seconds()? - before;
     let database_us = seconds * 1e6 / outcome.answered_ever as f64;
     Ok((outcome, database_us))

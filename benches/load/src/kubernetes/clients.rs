@@ -6,7 +6,6 @@ use std::mem;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use prost::Message;
 use proto::etcdserverpb::{StatusRequest, StatusResponse};
 
 use super::compactor::Compactor;
@@ -171,7 +170,7 @@ impl Clients {
         let until = until.min(now + MAINTENANCE);
         // The events are stored first, because the pool is borrowed while it passes them on.
         let mut events = Vec::new();
-        let losses = self.pool.turn_with_losses(until, &mut |_, event, _| match event {
+        let losses = self.pool.turn_with_losses(until, &mut |event, _| match event {
             Event::Message { token, body } => events.push((token, Ok(Some(body.to_vec())))),
             Event::Ended { token, result } => events.push((token, result.map(|()| None))),
         })?;
@@ -328,15 +327,10 @@ impl Clients {
     }
 
     fn note_status(&mut self, member: usize, answer: &[u8]) {
-        match StatusResponse::decode(answer) {
-            Ok(status) => {
-                let (size, in_use) = (status.db_size as f64, status.db_size_in_use as f64);
-                self.tell(Some(member), series::DB_BYTES.to_owned(), size);
-                self.tell(Some(member), series::DB_IN_USE_BYTES.to_owned(), in_use);
-            }
-            Err(error) => {
-                self.measured.findings.violation(|| format!("cannot decode a status: {error}"));
-            }
+        if let Some(status) = self.measured.findings.decode::<StatusResponse>("a status", answer) {
+            let (size, in_use) = (status.db_size as f64, status.db_size_in_use as f64);
+            self.tell(Some(member), series::DB_BYTES.to_owned(), size);
+            self.tell(Some(member), series::DB_IN_USE_BYTES.to_owned(), in_use);
         }
     }
 

@@ -6,19 +6,16 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use prost::Message;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::response_op::Response;
-use proto::etcdserverpb::{
-    CompactionRequest, Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
-};
+use proto::etcdserverpb::{CompactionRequest, PutRequest, TxnResponse};
 
 use super::findings::Findings;
 use super::history::Histories;
 use super::objects::COMPACTION_KEY;
 use super::requests::{Call, Outbox, Role};
-use crate::request::TXN;
+use crate::request::{TXN, write_or_read};
 use crate::upkeep::COMPACT;
 use crate::wire::framed;
 
@@ -58,21 +55,11 @@ impl Compactor {
         }
         self.next_due += self.interval;
         let key = Bytes::from(COMPACTION_KEY);
-        let is_next = Compare {
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Version.into(),
-            key: key.clone(),
-            target_union: Some(TargetUnion::Version(self.version)),
-            ..Compare::default()
-        };
+        let version = TargetUnion::Version(self.version);
+        let is_next = (CompareTarget::Version, CompareResult::Equal, version);
         let value = self.revisions.front().copied().unwrap_or(0).to_string().into();
         let put = PutRequest { key: key.clone(), value, ..PutRequest::default() };
-        let only = |operation| vec![RequestOp { request: Some(operation) }];
-        let turn = TxnRequest {
-            compare: vec![is_next],
-            success: only(Operation::RequestPut(put)),
-            failure: only(Operation::RequestRange(RangeRequest { key, ..RangeRequest::default() })),
-        };
+        let turn = write_or_read(key, is_next, Operation::RequestPut(put));
         outbox.ask(Role::Updates, TXN, framed(&turn), Call::CompactionTurn);
     }
 
@@ -85,12 +72,8 @@ impl Compactor {
         findings: &mut Findings,
         outbox: &mut Outbox,
     ) {
-        let answer = match TxnResponse::decode(answer) {
-            Ok(answer) => answer,
-            Err(error) => {
-                let reason = format!("cannot decode the response to a compactor: {error}");
-                return findings.violation(|| reason);
-            }
+        let Some(answer) = findings.decode::<TxnResponse>("a compactor's turn", answer) else {
+            return;
         };
         if !answer.succeeded {
             // An earlier update has succeeded, although its response was lost.

@@ -33,7 +33,7 @@ impl Clients {
         while self.is_busy() && Instant::now() < deadline {
             self.turn(Instant::now() + LOOK_INTERVAL)?;
         }
-        let Some(newest) = self.read_keys(0)? else { return Ok(()) };
+        let Some(newest) = self.read_keys()? else { return Ok(()) };
         let revision = newest.header.as_ref().map_or(0, |header| header.revision);
         while !self.watches.is_complete(revision) && Instant::now() < deadline {
             self.turn(Instant::now() + LOOK_INTERVAL)?;
@@ -47,19 +47,14 @@ impl Clients {
 
     /// Reads the keys and revisions of all objects, without their values. Reports a violation and
     /// returns `None` if that fails.
-    fn read_keys(&mut self, revision: i64) -> Result<Option<RangeResponse>, Broken> {
+    fn read_keys(&mut self) -> Result<Option<RangeResponse>, Broken> {
         let request = RangeRequest {
             key: ALL.into(),
             range_end: behind(ALL).into(),
             keys_only: true,
-            revision,
             ..RangeRequest::default()
         };
-        let answer = self.ask(0, RANGE, &framed(&request))?;
-        let answer = answer.and_then(|answer| {
-            RangeResponse::decode(&answer[..]).map_err(|error| error.to_string())
-        });
-        Ok(match answer {
+        Ok(match self.ask(0, RANGE, &framed(&request))? {
             Ok(answer) => Some(answer),
             Err(reason) => {
                 let text = format!("cannot read the objects at the end: {reason}");
@@ -101,16 +96,12 @@ impl Clients {
             let request = framed(&HashKvRequest { revision });
             // A member rejects a revision that it has not applied yet.
             let answer = loop {
-                let answer = self.ask(member, HASH_KV, &request)?;
+                let answer = self.ask::<HashKvResponse>(member, HASH_KV, &request)?;
                 if answer.is_ok() || Instant::now() > deadline {
                     break answer;
                 }
             };
-            let hash = answer.and_then(|answer| {
-                let answer = HashKvResponse::decode(&answer[..]);
-                answer.map_err(|error| error.to_string())
-            });
-            hashes.push(hash.map(|answer| (answer.hash, answer.compact_revision)));
+            hashes.push(answer.map(|answer| (answer.hash, answer.compact_revision)));
         }
         if hashes.iter().any(|hash| hash.is_err() || *hash != hashes[0]) {
             self.measured.findings.violation(|| {
@@ -124,12 +115,12 @@ impl Clients {
     }
 
     /// Sends a request to a member, and waits for the response.
-    fn ask(
+    fn ask<M: Message + Default>(
         &mut self,
         member: usize,
         path: &'static str,
         request: &[u8],
-    ) -> Result<Result<Vec<u8>, String>, Broken> {
+    ) -> Result<Result<M, String>, Broken> {
         self.answer = None;
         self.outbox.ask_member(member, path, request.to_vec(), Call::Direct);
         let deadline = Instant::now() + PATIENCE;
@@ -137,6 +128,7 @@ impl Clients {
             self.turn(Instant::now() + LOOK_INTERVAL)?;
         }
         let late = || Err(format!("no response within {PATIENCE:?}"));
-        Ok(self.answer.take().unwrap_or_else(late))
+        let decode = |bytes: Vec<u8>| M::decode(&bytes[..]).map_err(|error| error.to_string());
+        Ok(self.answer.take().map_or_else(late, |answer| answer.and_then(decode)))
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use prost::Message;
+
 /// The texts of further violations are dropped. The first ones usually explain the others.
 const TEXTS_MAX: usize = 20;
 
@@ -17,6 +19,16 @@ pub(super) struct Findings {
 }
 
 impl Findings {
+    /// Decodes the response to a request. A malformed one is a violation.
+    pub(super) fn decode<M: Message + Default>(
+        &mut self,
+        request: &str,
+        bytes: &[u8],
+    ) -> Option<M> {
+        let text = |error| format!("cannot decode the response to {request}: {error}");
+        M::decode(bytes).map_err(|error| self.violation(|| text(error))).ok()
+    }
+
     pub(super) fn error(&mut self, reason: impl Into<String>) {
         *self.errors.entry(reason.into()).or_default() += 1;
     }

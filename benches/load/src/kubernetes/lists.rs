@@ -4,7 +4,6 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use prost::Message;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::findings::Findings;
@@ -82,10 +81,7 @@ impl Lists {
     pub(super) fn answer(&mut self, answer: &[u8], findings: &mut Findings) {
         let took = self.asked.take().map_or(Duration::ZERO, |asked| asked.elapsed());
         self.latencies.note(took);
-        let page = match RangeResponse::decode(answer) {
-            Ok(page) => page,
-            Err(error) => return findings.violation(|| format!("cannot decode a page: {error}")),
-        };
+        let Some(page) = findings.decode::<RangeResponse>("a list", answer) else { return };
         if self.revision == 0 {
             self.revision = page.header.unwrap_or_default().revision;
             self.left = page.count;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fastrand::Rng;
-use prost::Message;
 use proto::etcdserverpb::TxnResponse;
 use proto::etcdserverpb::response_op::Response;
 
@@ -151,12 +150,8 @@ impl Updates {
         findings: &mut Findings,
         outbox: &mut Outbox,
     ) {
-        let answer = match TxnResponse::decode(answer) {
-            Ok(answer) => answer,
-            Err(error) => {
-                findings.violation(|| format!("cannot decode the response to an update: {error}"));
-                return self.end(&update, true);
-            }
+        let Some(answer) = findings.decode::<TxnResponse>("an update", answer) else {
+            return self.end(&update, true);
         };
         if !answer.succeeded {
             return self.try_again(update, &answer, findings, outbox);

@@ -7,7 +7,6 @@
 
 use std::time::{Duration, Instant};
 
-use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use proto::mvccpb::Event;
@@ -20,10 +19,8 @@ use super::updates::{Updates, number_in};
 use crate::histogram::Histogram;
 use crate::pace::Pace;
 use crate::pool::Pool;
-use crate::watch::behind;
+use crate::watch::{WATCH, behind};
 use crate::wire::{StreamId, framed};
-
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// This bit is set in the tokens of watch streams. The other bits are the position of the API
 /// server.
@@ -138,12 +135,7 @@ impl Watches {
         findings: &mut Findings,
     ) {
         let server = (token & !STREAM) as usize;
-        let response = match WatchResponse::decode(message) {
-            Ok(response) => response,
-            Err(error) => {
-                return findings.violation(|| format!("cannot decode a watch response: {error}"));
-            }
-        };
+        let Some(response) = findings.decode::<WatchResponse>("a watch", message) else { return };
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         // The ID -1 stands for all watches of the stream.
         if response.watch_id == -1 && !response.canceled {

@@ -3,19 +3,21 @@
 use serde_json::{Value, json};
 
 use super::parts::{Combination, combinations, durable_combinations};
-use crate::measure::Measure;
+use crate::figure::Figure;
 use crate::plan::Plan;
-use crate::report::{Report, Sample, plural};
+use crate::report::{Line, Report, plural};
+use crate::side::Side;
+use crate::versus::compare;
 
 /// The measurements of one combination with a certain number of members.
 #[derive(Clone, Debug)]
-pub struct Cell {
-    /// The parts of the members.
-    pub combination: Combination,
-    /// The number of members.
-    pub members: usize,
-    /// The measurements and failures.
-    pub report: Report,
+pub(super) struct Cell {
+    pub(super) combination: Combination,
+    pub(super) members: usize,
+    pub(super) conditions: String,
+    /// Each figure, with the name of its load.
+    pub(super) figures: Vec<(String, Figure)>,
+    pub(super) failures: Vec<String>,
 }
 
 /// The name of the cell, and of its file. It contains the number of keys, because a combination has
@@ -32,29 +34,30 @@ pub(super) fn dashed(name: &str) -> String {
 }
 
 impl Cell {
-    pub(super) fn of(
-        combination: Combination,
-        members: usize,
-        plan: &Plan,
-        report: Report,
-    ) -> Self {
-        let mut this = Self { combination, members, report };
-        if this.report.samples.is_empty() && this.report.failures.is_empty() {
-            let name = name(combination, members, plan);
-            this.report.failures.push(format!("{name}: nothing was measured"));
+    /// Runs a plan that has one size of cluster.
+    pub(super) fn measure(side: &Side, combination: Combination, plan: &Plan) -> Self {
+        let side = Side { name: combination.name(), flags: combination.flags(), ..side.clone() };
+        let Report { conditions, lines, mut failures, .. } = compare(&[side], plan, None).report;
+        let members = plan.members[0];
+        if lines.is_empty() && failures.is_empty() {
+            failures.push(format!("{}: nothing was measured", name(combination, members, plan)));
         }
-        this
+        let figure = |line: &Line| {
+            Some((line.case.load.clone(), Figure(line.name, line.median(0)?, line.goal)))
+        };
+        let figures = lines.iter().filter_map(figure).collect();
+        Self { combination, members, conditions, figures, failures }
     }
 
     /// The content of the cell's file.
     pub(super) fn write(&self) -> String {
-        let sample = |sample: &Sample| json!([sample.load, sample.measure.name(), sample.value]);
+        let sample = |(load, Figure(name, value, _)): &(String, Figure)| json!([load, name, value]);
         let value = json!({
             "combination": self.combination.name(),
             "members": self.members,
-            "conditions": self.report.conditions,
-            "failures": self.report.failures,
-            "samples": self.report.samples.iter().map(sample).collect::<Vec<_>>(),
+            "conditions": self.conditions,
+            "failures": self.failures,
+            "samples": self.figures.iter().map(sample).collect::<Vec<_>>(),
         });
         format!("{value:#}\n")
     }
@@ -68,35 +71,14 @@ impl Cell {
             .chain(durable_combinations())
             .find(|combination| combination.name() == name)
             .ok_or_else(|| format!("the cell has the unknown combination {name:?}"))?;
-        let members = value["members"].as_u64().ok_or("the cell has no number of members")?;
-        let members = members as usize;
-        let texts = |value: &Value| -> Vec<String> {
-            let texts = value.as_array().into_iter().flatten().filter_map(Value::as_str);
-            texts.map(str::to_owned).collect()
-        };
-        let samples = value["samples"].as_array().ok_or("the cell has no samples")?;
-        let samples: Result<Vec<Sample>, String> = samples
-            .iter()
-            .map(|sample| {
-                let wrong = || format!("the cell has the malformed sample {sample}");
-                let measure = sample[1].as_str().and_then(Measure::named).ok_or_else(wrong)?;
-                let load = sample[0].as_str().ok_or_else(wrong)?.to_owned();
-                let value = sample[2].as_f64().ok_or_else(wrong)?;
-                Ok(Sample { members, load, measure, server: 0, value })
-            })
-            .collect();
-        let report = Report {
-            servers: vec![name.to_owned()],
-            conditions: value["conditions"].as_str().unwrap_or_default().to_owned(),
-            samples: samples?,
-            failures: texts(&value["failures"]),
-            ..Report::default()
-        };
-        Ok(Self { combination, members, report })
-    }
-
-    /// The median of a measure of a load.
-    pub(super) fn number(&self, load: &str, measure: Measure) -> Option<f64> {
-        self.report.median(0, self.members, load, measure)
+        let fields = json!(["members", "conditions", "failures", "samples"].map(|key| &value[key]));
+        let (members, conditions, failures, samples): (_, _, _, Vec<(_, String, _)>) =
+            serde_json::from_value(fields).map_err(|error| format!("malformed cell: {error}"))?;
+        let mut figures = Vec::new();
+        for (load, name, value) in samples {
+            let unknown = || format!("the cell has the unknown figure {name:?}");
+            figures.push((load, Figure::usual(&name, value).ok_or_else(unknown)?));
+        }
+        Ok(Self { combination, members, conditions, figures, failures })
     }
 }

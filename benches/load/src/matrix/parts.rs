@@ -4,15 +4,15 @@ use std::iter::once;
 
 /// The parts of a server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Combination {
+pub(crate) struct Combination {
     /// `--raft-log`
-    pub log: &'static str,
+    pub(crate) log: &'static str,
     /// `--backend`
-    pub engine: &'static str,
+    pub(crate) engine: &'static str,
     /// `--peer-transport`
-    pub transport: &'static str,
+    pub(crate) transport: &'static str,
     /// `--consensus`
-    pub consensus: &'static str,
+    pub(crate) consensus: &'static str,
 }
 
 /// The default combination, which the server uses without flags.
@@ -32,7 +32,7 @@ const ALONE: &str = "solo";
 
 /// The default combination, then those with one other part, then common combinations of several
 /// others.
-pub fn combinations() -> Vec<Combination> {
+pub(crate) fn combinations() -> Vec<Combination> {
     let mut all = vec![USUAL];
     all.extend(LOGS.map(|log| Combination { log, ..USUAL }));
     all.extend(ENGINES.map(|engine| Combination { engine, ..USUAL }));
@@ -59,7 +59,7 @@ pub(super) fn durable_combinations() -> Vec<Combination> {
 
 impl Combination {
     /// The parts that differ from the default combination, as text.
-    pub fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         let parts = [
             ("log", self.log, USUAL.log),
             ("engine", self.engine, USUAL.engine),

@@ -1,20 +1,13 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::measure::Measure;
-use crate::report::{Report, Sample};
+use crate::figure::Figure;
 
 /// A cell with this throughput and latency of puts.
 fn cell(combination: Combination, per_second: f64, p99_ms: f64) -> Cell {
-    let sample = |measure, value| Sample {
-        members: 1,
-        load: "put, 1 client".to_owned(),
-        measure,
-        server: 0,
-        value,
-    };
-    let samples = vec![sample(Measure::PerSecond, per_second), sample(Measure::P99Ms, p99_ms)];
-    Cell { combination, members: 1, report: Report { samples, ..Report::default() } }
+    let figure = |name, value| ("put, 1 client".to_owned(), Figure::usual(name, value).unwrap());
+    let figures = vec![figure("per second", per_second), figure("p99 ms", p99_ms)];
+    Cell { combination, members: 1, conditions: String::new(), figures, failures: Vec::new() }
 }
 
 fn other() -> Combination {
@@ -51,10 +44,10 @@ fn every_durable_combination_has_a_row_relative_to_the_first() {
     assert!(matrix.estimate() < Duration::from_secs(15 * 60));
     let mut cells = [cell(matrix.cells[0].0, 1.0, 4.0), cell(matrix.cells[29].0, 1.0, 6.0)];
     for cell in &mut cells {
-        cell.report.samples[1].measure = Measure::P50Ms;
+        cell.figures[1].1.0 = "p50 ms";
     }
     let cells = cells.map(|cell| Cell::read(&cell.write()).expect("a written cell can be read"));
-    let text = table::by_combination(&cells);
+    let text = output::by_combination(&cells);
     assert!(text.contains("| `wal` | `lsm` | `grpc` | – | – | – | 1.00 | – |"), "{text}");
     assert!(text.contains("| `sled` | `sled` | `quic` | – | – | – | 1.50 | – |"), "{text}");
 }
@@ -81,11 +74,11 @@ fn members_without_durable_data_are_not_restarted() {
 #[test]
 fn a_cell_is_read_as_it_was_written() {
     let mut cell = cell(other(), 1_234.5, 6.75);
-    cell.report.failures.push("a reason".to_owned());
+    cell.failures.push("a reason".to_owned());
     let read = Cell::read(&cell.write()).expect("a written cell can be read");
     assert_eq!((read.combination, read.members), (cell.combination, cell.members));
-    assert_eq!(read.report.samples, cell.report.samples);
-    assert_eq!(read.report.failures, cell.report.failures);
+    assert_eq!(read.figures, cell.figures);
+    assert_eq!(read.failures, cell.failures);
 }
 
 #[test]
@@ -100,12 +93,12 @@ fn malformed_cells_are_rejected() {
 #[test]
 fn numbers_stand_beside_those_of_the_usual_combination() {
     let cells = [cell(combinations()[0], 1_000.0, 4.0), cell(other(), 500.0, 2.0)];
-    let text = table::markdown(&cells, "On a test.");
-    assert!(text.contains("| put, 1 client | per second | 1000 | 500 (0.50×) |"), "{text}");
-    assert!(text.contains("| put, 1 client | p99 ms | 4.00 | 2.00 (2.00×) |"), "{text}");
-    let page = page::html(&cells, "On a <test>.");
+    let text = output::markdown(&cells, "On a test.");
+    assert!(text.contains("| put, 1 client | per second | 1000 | 500 = 0.50× |"), "{text}");
+    assert!(text.contains("| put, 1 client | p99 ms | 4 | 2 = 2.00× |"), "{text}");
+    let page = output::html(&cells, "On a <test>.");
     assert!(
-        page.contains("On a &lt;test>.") && page.contains("class=\"b2\">500 (0.50×)"),
+        page.contains("On a &lt;test>.") && page.contains("class=\"b2\">500 = 0.50×"),
         "{page}"
     );
     assert_eq!(page.matches("<svg").count(), 2);

@@ -5,18 +5,17 @@ use std::net::Ipv4Addr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{
-    PutRequest, RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
-};
+use proto::etcdserverpb::{PutRequest, RangeRequest, WatchProgressRequest, WatchRequest};
 
 use crate::message::{Noise, Template, blank, fields, key, number_of};
 use crate::pace::Stop;
 use crate::pool::Pool;
-use crate::request::{PREFIX, PREFIX_END, PUT, RANGE, put_of, range_from};
+use crate::request::{PREFIX, PUT, RANGE, put_of, range_from};
 use crate::users::{AUTHENTICATE, CLIENT, login};
-use crate::watch::{WATCH, WATCHED};
+use crate::watch::{WATCH, WATCHED, creation};
 use crate::wire::{Broken, Event, StreamId, Streams, Token, framed};
 
 /// The keys of the store. A range of all of them has 29 MB.
@@ -47,10 +46,11 @@ const TURN_MAX: Duration = Duration::from_millis(20);
 const CANCELED: u64 = 4;
 const EVENTS: u64 = 11;
 
-/// A kind of greedy client.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Kind {
+/// A kind of greedy client. The kinds run in this order.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum Kind {
     /// No greedy client, for comparison.
+    #[value(name = "none")]
     Absent,
     /// 32 ranges of all keys at a time, on four connections.
     Ranges,
@@ -71,48 +71,23 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All kinds, in the order in which they run.
-    pub const ALL: [Self; 9] = [
-        Self::Absent,
-        Self::Ranges,
-        Self::Sorted,
-        Self::Watchers,
-        Self::Progress,
-        Self::Puts,
-        Self::Logins,
-        Self::Unread,
-        Self::Together,
-    ];
-
-    /// The name on the command line and in the table.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Absent => "none",
-            Self::Ranges => "ranges",
-            Self::Sorted => "sorted",
-            Self::Watchers => "watchers",
-            Self::Progress => "progress",
-            Self::Puts => "puts",
-            Self::Logins => "logins",
-            Self::Unread => "unread",
-            Self::Together => "together",
-        }
-    }
-
     /// The clients of this kind. Each one gets a thread.
     pub(super) fn clients(self) -> Vec<Self> {
-        let single = Self::ALL.into_iter().filter(|kind| kind.shape().0 > 0);
+        let single = Self::value_variants().iter().copied().filter(|kind| kind.shape().0 > 0);
         single.filter(|kind| self == Self::Together || self == *kind).collect()
     }
 
     /// What [`Tally::done`] counts.
     pub(super) fn unit(self) -> &'static str {
         match self {
-            Self::Sorted => "sorted ranges",
-            Self::Watchers => "events",
-            Self::Progress => "progress responses",
-            Self::Unread => "unread ranges",
-            _ => self.name(),
+            Self::Absent | Self::Together => "greedy requests",
+            Self::Ranges => "greedy ranges",
+            Self::Sorted => "greedy sorted ranges",
+            Self::Watchers => "greedy events",
+            Self::Progress => "greedy progress responses",
+            Self::Puts => "greedy puts",
+            Self::Logins => "greedy logins",
+            Self::Unread => "greedy unread ranges",
         }
     }
 
@@ -166,8 +141,7 @@ pub(super) fn run(
             next_burst += BURST_EVERY;
         }
         let until = Instant::now() + TURN_MAX;
-        let losses =
-            pool.turn_with_losses(until, &mut |_, event, streams| client.on(event, streams));
+        let losses = pool.turn_with_losses(until, &mut |event, streams| client.on(event, streams));
         for loss in losses? {
             client.refuse(loss.reason.to_string());
         }
@@ -235,10 +209,10 @@ impl Greedy {
                 streams.call(RANGE, &framed(&range), token);
             }
             Kind::Watchers => {
-                self.watches[call] = Some((streams.open(WATCH, &watch_from(1), token), 0));
+                self.watches[call] = Some((streams.open(WATCH, &creation(PREFIX, 1), token), 0));
             }
             Kind::Progress => {
-                let watchers = watch_from(0).repeat(BURST_WATCHERS);
+                let watchers = creation(PREFIX, 0).repeat(BURST_WATCHERS);
                 self.watches[call] = Some((streams.open(WATCH, &watchers, token), 0));
             }
             Kind::Puts => {
@@ -282,7 +256,7 @@ impl Greedy {
             *received += events;
             if is_canceled || *received >= KEYS {
                 *received = 0;
-                streams.send(*stream, &watch_from(1));
+                streams.send(*stream, &creation(PREFIX, 1));
             }
         } else if fields(body).all(|(number, _)| number <= 2) {
             // A progress response has only a header and an ID.
@@ -297,17 +271,6 @@ impl Greedy {
         self.tally.refused += 1;
         self.tally.refusal = Some(reason);
     }
-}
-
-/// Creates a watcher of all keys of the store. The revision 0 stands for the next one.
-fn watch_from(start_revision: i64) -> Vec<u8> {
-    let create = WatchCreateRequest {
-        key: PREFIX.into(),
-        range_end: PREFIX_END.into(),
-        start_revision,
-        ..WatchCreateRequest::default()
-    };
-    framed(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })
 }
 
 #[cfg(test)]
@@ -328,7 +291,7 @@ mod tests {
 
     #[test]
     fn together_has_each_greedy_client_once() {
-        assert_eq!(Kind::Together.clients(), Kind::ALL[1..8]);
+        assert_eq!(Kind::Together.clients(), Kind::value_variants()[1..8]);
         assert_eq!(Kind::Sorted.clients(), [Kind::Sorted]);
         assert!(Kind::Absent.clients().is_empty());
     }
@@ -352,7 +315,7 @@ mod tests {
         client.on(Event::Message { token: 0, body: &body }, &mut streams);
         assert!(streams.unsent().is_empty());
         client.on(Event::Message { token: 0, body: &body }, &mut streams);
-        assert!(streams.unsent().ends_with(&watch_from(1)));
+        assert!(streams.unsent().ends_with(&creation(PREFIX, 1)));
         assert_eq!(client.tally.done, KEYS);
     }
 }

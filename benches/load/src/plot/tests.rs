@@ -1,34 +1,21 @@
 use std::time::Duration;
 
 use super::{all, quantiles};
+use crate::figure::{Figure, Goal};
 use crate::histogram::Histogram;
-use crate::measure::Measure;
-use crate::report::{Report, Sample, Timeline};
+use crate::report::{Case, Report, Timeline};
 
 fn report() -> Report {
-    let sample = |server, value| Sample {
-        members: 1,
-        load: "put, 1000 clients".to_owned(),
-        measure: Measure::PerSecond,
-        server,
-        value,
-    };
-    let mut report = Report {
-        servers: vec!["etcd".to_owned(), "etcdd".to_owned()],
-        samples: vec![sample(0, 10.0), sample(1, 25.0)],
-        ..Report::default()
-    };
+    let mut report = Report::new(vec!["etcd".to_owned(), "etcdd".to_owned()], "here");
+    let case = Case::new("put, 1000 clients", Some(1));
     let mut latencies = Histogram::default();
     (1..=1_000).for_each(|us| latencies.note(Duration::from_micros(us)));
-    report.note_curve(0, 1, "put", &latencies);
-    report.note_curve(1, 1, "put", &latencies);
-    report.timelines.push(Timeline {
-        members: 1,
-        load: "1000 puts a second".to_owned(),
-        server: 1,
-        longest: vec![Duration::from_millis(3); 50],
-        marks: vec![("compaction".to_owned(), Duration::from_secs(2))],
-    });
+    for (server, value) in [(0, 10.0), (1, 25.0)] {
+        report.add(server, &case, &[Figure("per second", value, Goal::Rate)]);
+        report.add_curve(server, case.clone(), &latencies);
+    }
+    let (longest_ms, marks) = (vec![3.0; 50], vec![("compaction", 2.0)]);
+    report.timelines.push(Timeline { case, server: 1, longest_ms, marks });
     report
 }
 
@@ -42,7 +29,7 @@ fn there_is_a_plot_for_each_kind_of_data() {
         assert!(text.starts_with("<svg ") && text.ends_with("</svg>\n"), "{name}");
         assert!(!text.contains("NaN") && !text.contains("inf"), "{name}: {text}");
     }
-    assert!(pictures[0].1.contains("put, 1000 clients, per second, 1 member"));
+    assert!(pictures[0].1.contains("put, 1000 clients, 1 member, per second"));
     assert!(pictures[0].1.contains("\n2.50\n"));
     // Each server's colour appears in its name and in its line.
     assert_eq!(["#C2410C", "#1D4ED8"].map(|rgb| pictures[1].1.matches(rgb).count()), [2, 2]);
@@ -61,7 +48,7 @@ fn shares_are_counted_in_nines() {
 #[test]
 fn long_bars_are_cut() {
     let mut report = report();
-    report.samples[1].value = 1e6;
+    report.lines[0].rounds[1][0] = 1e6;
     let pictures = all(&report);
     assert!(pictures[0].1.contains("\n100000.00\n"), "{}", pictures[0].1);
     assert!(!pictures[0].1.contains("\n100\n"));

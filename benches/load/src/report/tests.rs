@@ -1,95 +1,78 @@
-use super::{Report, Sample, median, readable};
-use crate::measure::Measure;
+use super::*;
 
-fn report(servers: &[&str], samples: &[(usize, usize, &str, Measure, f64)]) -> Report {
-    let samples = samples.iter().map(|&(server, members, load, measure, value)| Sample {
-        members,
-        load: load.to_owned(),
-        measure,
-        server,
-        value,
-    });
-    Report {
-        servers: servers.iter().map(|&name| name.to_owned()).collect(),
-        conditions: "Here.".to_owned(),
-        samples: samples.collect(),
-        ..Report::default()
+/// A report with one figure, and these rounds of each server.
+fn report(goal: Goal, rounds: &[&[f64]]) -> Report {
+    let names = ["old", "new", "floor"].map(str::to_owned);
+    let mut report = Report::new(names[..rounds.len()].to_vec(), "here");
+    for (server, values) in rounds.iter().enumerate() {
+        let figures: Vec<_> = values.iter().map(|value| Figure("x", *value, goal)).collect();
+        report.add(server, &Case::new("put", Some(3)), &figures);
+    }
+    report
+}
+
+fn assert_cells(report: &Report, cells: &str) {
+    let table = report.table();
+    assert!(table.ends_with(&format!("| put, 3 members | x | {cells} |\n")), "{table}");
+    let columns = cells.matches('|').count() + 4;
+    assert!(table.lines().all(|line| line.matches('|').count() == columns), "{table}");
+}
+
+#[test]
+fn a_cell_has_the_median_the_range_and_a_ratio_for_each_reference() {
+    assert_cells(&report(Goal::Rate, &[&[10.0], &[90.0, 30.0, 1.0]]), "10 | 30 (1–90) = 3.00×");
+    assert_cells(&report(Goal::Cost, &[&[4.0], &[3.0], &[2.0]]), "4 | 3 | 2 = 2.00×, 1.50×");
+    assert_cells(&report(Goal::Neutral, &[&[3.0], &[1.2]]), "3 | 1.20");
+    assert_cells(&report(Goal::Rate, &[&[150.0]]), "150");
+    let json = report(Goal::Cost, &[&[3.0], &[1.5]]).json();
+    assert_eq!(json["rows"][0]["servers"]["old"]["candidate_better"], 2.0);
+    assert_eq!(json["rows"][0]["servers"]["new"]["rounds"][0], 1.5);
+}
+
+#[test]
+fn an_absolute_target_ignores_the_reference_and_a_ratio_needs_it() {
+    for (goal, reference, cells) in [
+        (Goal::Higher(4.0), &[2.0][..], "2 | 8 = 4.00× | ratio ≥ 4 | yes"),
+        (Goal::Lower(1.5), &[10.0], "10 | 8 = 1.25× | ratio ≥ 1.5 | NO"),
+        (Goal::Lower(1.0), &[], "– | 8 | ratio ≥ 1 | NO"),
+        (Goal::AtMost(7.0), &[16.0], "16 | 8 = 2.00× | ≤ 7 | NO"),
+        (Goal::AtMost(8.0), &[], "– | 8 | ≤ 8 | yes"),
+        (Goal::BelowReference, &[8.0], "8 | 8 = 1.00× | < reference | NO"),
+    ] {
+        let report = report(goal, &[reference, &[8.0]]);
+        assert_cells(&report, cells);
+        assert_eq!(report.meets_targets(), cells.ends_with("yes"));
+    }
+    assert!(report(Goal::BelowReference, &[&[8.0]]).meets_targets());
+}
+
+#[test]
+fn a_line_says_when_the_floor_misses_the_target() {
+    for (tested, floor, cells) in [
+        (2.0, &[4.0][..], "1 | 2 = 2.00× | 4 = 4.00× | ratio ≥ 3 | NO"),
+        (2.0, &[2.0], "1 | 2 = 2.00× | 2 = 2.00× | ratio ≥ 3 | NO, nor by the floor"),
+        (3.0, &[2.0], "1 | 3 = 3.00× | 2 = 2.00× | ratio ≥ 3 | yes, but not by the floor"),
+        (2.0, &[], "1 | 2 = 2.00× | – | ratio ≥ 3 | NO"),
+    ] {
+        let report = report(Goal::Higher(3.0), &[&[1.0], &[tested], floor]);
+        assert_cells(&Report { tested: 1, ..report }, cells);
     }
 }
 
 #[test]
-fn better_is_more_of_some_things_and_less_of_others() {
-    let report = report(
-        &["old", "new"],
-        &[
-            (0, 3, "put", Measure::PerSecond, 100.0),
-            (0, 3, "put", Measure::P99Ms, 3.0),
-            (1, 3, "put", Measure::PerSecond, 150.0),
-            (1, 3, "put", Measure::P99Ms, 1.5),
-        ],
-    );
-    let text = report.markdown();
-    assert!(text.contains("| load | measure | old, 3 members |\n|---|---|---|\n"));
-    assert!(text.contains("| put | per second | 100 / 150 = 1.50× |\n"), "{text}");
-    assert!(text.contains("| put | p99 ms | 3.00 / 1.50 = 2.00× |\n"), "{text}");
-    let json = report.json();
-    assert_eq!(json["rows"][1]["servers"]["old"]["candidate_better"], 2.0);
-    assert_eq!(json["rows"][0]["servers"]["new"]["rounds"][0], 150.0);
+fn figures_of_one_case_stay_together_and_keep_their_place() {
+    let mut report = report(Goal::Cost, &[&[], &[]]);
+    for (server, load, names) in [(0, "x", "a c"), (0, "y", "e"), (1, "x", "a b c"), (1, "x", "d")]
+    {
+        let figures: Vec<_> = names.split(' ').map(|name| Figure(name, 1.0, Goal::Cost)).collect();
+        report.add(server, &Case::new(load, None), &figures);
+    }
+    assert_eq!(report.lines.iter().map(|line| line.name).collect::<String>(), "abcde");
 }
 
 #[test]
-fn a_server_alone_has_numbers_without_a_comparison() {
-    let report = report(&["new"], &[(0, 3, "put", Measure::PerSecond, 150.0)]);
-    let text = report.markdown();
-    let table = "| load | measure | new, 3 members |\n|---|---|---|\n| put | per second | 150 |\n";
-    assert!(text.ends_with(table), "{text}");
-}
-
-#[test]
-fn a_ratio_of_one_server_is_not_compared_with_the_reference() {
-    let (load, to_calm) = ("1000 puts a second during compaction", Measure::P99ToCalm);
-    let report = report(&["a", "b"], &[(0, 1, load, to_calm, 3.0), (1, 1, load, to_calm, 1.2)]);
-    let text = report.markdown();
-    assert!(text.contains("| p99 ÷ calm p99 | 3.00 / 1.20 |"), "{text}");
-}
-
-#[test]
-fn two_references_have_columns_of_their_own() {
-    let seconds = Measure::Seconds;
-    let report = report(
-        &["a", "b", "c"],
-        &[(0, 1, "x", seconds, 4.0), (1, 1, "x", seconds, 3.0), (2, 1, "x", seconds, 2.0)],
-    );
-    let text = report.markdown();
-    assert!(text.contains("| a, 1 member | b, 1 member |"), "{text}");
-    assert!(text.contains("| x | seconds | 4.00 / 2.00 = 2.00× | 3.00 / 2.00 = 1.50× |"), "{text}");
-}
-
-#[test]
-fn a_run_that_was_aborted_has_a_table_too() {
-    assert_eq!(Report::default().markdown(), "Nothing was measured.\n");
-    let mut half = report(&["a", "b"], &[(0, 1, "x", Measure::Seconds, 4.0)]);
-    half.failures.push("b does not start".to_owned());
-    let text = half.markdown();
-    assert!(text.contains("| x | seconds | 4.00 / – |"), "{text}");
-    assert!(text.ends_with("\nFailed: b does not start\n"), "{text}");
-}
-
-#[test]
-fn measures_of_one_load_stay_together_and_the_generators_stay_out() {
-    let report = report(
-        &["a", "b"],
-        &[
-            (0, 1, "x", Measure::PerSecond, 1.0),
-            (0, 1, "y", Measure::PerSecond, 1.0),
-            (0, 3, "x", Measure::WrittenKib, 1.0),
-            (0, 3, "x", Measure::OwnCpuUs, 1.0),
-        ],
-    );
-    let text = report.markdown();
-    let loads: Vec<&str> = text.lines().filter_map(|line| line.get(..4)).collect();
-    assert_eq!(loads[loads.len() - 3..], ["| x ", "| x ", "| y "]);
-    assert_eq!(report.json()["rows"].as_array().map(Vec::len), Some(8));
+fn clocks_have_minutes() {
+    assert_eq!(clock(Duration::from_secs(1_505)), "25:05");
 }
 
 #[test]

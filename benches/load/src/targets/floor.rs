@@ -9,13 +9,13 @@
 mod replica;
 mod service;
 
-use std::convert::Infallible;
 use std::env;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::mpsc;
 
+use clap::Args;
 use integration::{PATIENCE, Process};
 use tempfile::TempDir;
 
@@ -30,33 +30,33 @@ const FILE_BYTES: usize = 64 << 20;
 const PEERS_AT: &str = "peers at ";
 const CLIENTS_AT: &str = "clients at ";
 
-/// The fixed role of a member of the floor.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum FloorRole {
-    /// The leader of so many followers. They must start one after the other.
-    Leader(usize),
-    /// A follower of the leader at this address.
-    Follower(SocketAddr),
+/// Runs a member of the floor for `targets`, on free ports of the loopback interface.
+#[derive(Args, Debug)]
+pub struct Floor {
+    /// A file that does not exist yet.
+    #[arg(long)]
+    file: PathBuf,
+    /// Lead so many followers. They must start one after the other.
+    #[arg(long, default_value_t = 0)]
+    followers: usize,
+    /// Follow the leader at this address instead.
+    #[arg(long)]
+    leader: Option<SocketAddr>,
 }
 
-impl FloorRole {
-    /// Runs a member with a new file, on free ports of the loopback interface. Prints its
-    /// addresses.
-    ///
-    /// # Errors
-    ///
-    /// If the file exists, or when the file or a connection to a peer fails.
-    pub fn serve(self, file: &Path) -> Result<Infallible, Broken> {
-        let file = LogFile::create(file, FILE_BYTES)?;
+impl Floor {
+    /// Prints the member's addresses, and serves until the file or a connection to a peer fails.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let file = LogFile::create(&self.file, FILE_BYTES)?;
         let (failures, failed) = mpsc::channel();
         let threads = ThreadGroup { failures };
-        let replica = match self {
-            Self::Leader(followers) => {
+        let replica = match self.leader {
+            None => {
                 let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 println!("{PEERS_AT}{}", listener.local_addr()?);
-                FloorMember::lead(file, &listener, followers, &threads)?
+                FloorMember::lead(file, &listener, self.followers, &threads)?
             }
-            Self::Follower(leader) => FloorMember::follow(file, leader, &threads)?,
+            Some(leader) => FloorMember::follow(file, leader, &threads)?,
         };
         threads.spawn("accept", move || {
             service::serve(replica, |address| println!("{CLIENTS_AT}http://{address}"))

@@ -5,15 +5,16 @@ use std::time::{Duration, Instant};
 
 use super::profile::Profile;
 use super::rows::Row;
-use super::table::{Figure, Goal};
 use crate::closed::Amount;
+use crate::figure::{Figure, Goal};
+use crate::options::Choice;
 use crate::ordinary::{self, Destination, Stub};
 use crate::outcome::{Meter, Outcome};
 use crate::pace::Stop;
 use crate::paced;
-use crate::request::{Cursor, Load};
+use crate::request::{Cursor, Load, VALUE_BYTES};
+use crate::runner::attempt;
 use crate::usage::Usage;
-use crate::versus::{VALUE_BYTES, attempt};
 use crate::wire::Broken;
 
 /// The keys of a store with small values.
@@ -106,12 +107,7 @@ impl LoadRunner {
 
     pub(super) fn run(&self, load: Load, clients: usize) -> Result<Outcome, Broken> {
         let amount = Amount { clients, warmup: WARMUP, measured: self.measurement.time };
-        let outcome = ordinary::run(&self.destination(CONNECTIONS), load, amount, &self.pids)?;
-        if outcome.answered == 0 {
-            let reason = outcome.failure.unwrap_or_default();
-            return Err(Broken(format!("{load:?}: no response in the measured time. {reason}")));
-        }
-        Ok(outcome)
+        ordinary::run(&self.destination(CONNECTIONS), load, amount, &self.pids)?.require_answers()
     }
 
     /// Sends puts at a steady rate: for the time `calm`, and then during `work`. Returns the

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::table::{Figure, Goal};
+use crate::figure::{Figure, Goal};
 use crate::wire::Broken;
 
 /// Samples per second of each running thread. A prime number does not coincide with timers.

@@ -1,8 +1,11 @@
 //! The measurements, and the stores that they share.
 
-/// A measurement that can be chosen by name.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Row {
+use clap::ValueEnum;
+
+/// A measurement that can be chosen by name. The rows run in this order. On each store the light
+/// loads come first, because a heavy one leaves more data on a faster server.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum Row {
     /// `etcdctl snapshot save` of 0.8 GB, under 500 puts a second.
     Snapshot,
     /// A physical compaction of 200,000 versions of 4 kB, under that load.
@@ -10,12 +13,15 @@ pub enum Row {
     /// `etcdutl snapshot restore` of 0.8 GB, which verifies the file's hash.
     Restore,
     /// Puts of a single client to one member.
+    #[value(name = "single-1")]
     Single1,
     /// Puts of 1,000 clients to one member.
+    #[value(name = "puts-1")]
     Puts1,
     /// Pages of 500 among 400,000 keys that were written in random order.
     Pages,
     /// Puts of a single client to the leader of three members.
+    #[value(name = "single-3")]
     Single3,
     /// Puts of 16 clients to three members.
     Sixteen,
@@ -24,6 +30,7 @@ pub enum Row {
     /// Linearizable gets of 1,000 clients from three members.
     Gets,
     /// Puts of 1,000 clients to three members.
+    #[value(name = "puts-3")]
     Puts3,
     /// Transactions of 1,000 clients with values of 4 kB, to three members.
     Txn,
@@ -41,41 +48,6 @@ pub(super) enum Store {
 }
 
 impl Row {
-    /// All rows, in the order in which they run. On each store the light loads come first, because
-    /// a heavy one leaves more data on a faster server.
-    pub const ALL: [Self; 12] = [
-        Self::Snapshot,
-        Self::Compact,
-        Self::Restore,
-        Self::Single1,
-        Self::Puts1,
-        Self::Pages,
-        Self::Single3,
-        Self::Sixteen,
-        Self::Steady,
-        Self::Gets,
-        Self::Puts3,
-        Self::Txn,
-    ];
-
-    /// The name on the command line and in the table.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Snapshot => "snapshot",
-            Self::Compact => "compact",
-            Self::Restore => "restore",
-            Self::Single1 => "single-1",
-            Self::Puts1 => "puts-1",
-            Self::Pages => "pages",
-            Self::Single3 => "single-3",
-            Self::Sixteen => "sixteen",
-            Self::Steady => "steady",
-            Self::Gets => "gets",
-            Self::Puts3 => "puts-3",
-            Self::Txn => "txn",
-        }
-    }
-
     pub(super) fn store(self) -> Store {
         match self {
             Self::Snapshot | Self::Compact | Self::Restore => Store::History,
@@ -90,10 +62,11 @@ impl Row {
 
 #[cfg(test)]
 mod tests {
-    use super::Row;
+    use super::*;
 
     #[test]
     fn each_of_the_four_stores_is_filled_once() {
-        assert_eq!(Row::ALL.chunk_by(|one, next| one.store() == next.store()).count(), 4);
+        let rows = Row::value_variants();
+        assert_eq!(rows.chunk_by(|one, next| one.store() == next.store()).count(), 4);
     }
 }

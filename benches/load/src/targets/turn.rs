@@ -14,14 +14,15 @@ use super::loads::{
     KEYS, LARGE_VALUE_BYTES, LoadRunner, Measurement, WORK_MAX, failures, rest, throughput,
 };
 use super::rows::{Row, Store};
-use super::table::{Figure, Goal};
+use crate::figure::{Figure, Goal};
 use crate::fill::{fill, fill_shuffled};
 use crate::message::number_of;
+use crate::options::Choice;
 use crate::pool::Pool;
-use crate::request::{Load, RANGE, range_from};
+use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, RANGE, VALUE_BYTES, range_from};
+use crate::side::{Side, leader_first, pids};
 use crate::upkeep::COMPACT;
 use crate::usage::{MIB, bytes_below, cpu_with_children, engine_bytes};
-use crate::versus::{PAGE_CLIENTS, PAGE_LEN, Side, VALUE_BYTES, leader_first, pids, start};
 use crate::wire::{Broken, framed};
 
 /// The keys of [`Store::Shuffled`].
@@ -42,33 +43,32 @@ const UPKEEP_PUTS: u32 = 500;
 
 /// A server and its tools.
 #[derive(Clone, Debug)]
-pub struct Programs {
+pub(super) struct Programs {
     /// The server.
-    pub side: Side,
+    side: Side,
     /// The program that saves a snapshot.
-    pub etcdctl: PathBuf,
+    etcdctl: PathBuf,
     /// The program that restores a snapshot.
-    pub etcdutl: PathBuf,
+    etcdutl: PathBuf,
 }
 
 impl Programs {
-    /// The usual path of a server's tool: in the server's folder, or in `bin` below it.
-    pub fn tool_beside(side: &Side, name: &str) -> PathBuf {
-        let below = side.server.path.with_file_name("bin").join(name);
-        if below.is_file() { below } else { side.server.path.with_file_name(name) }
-    }
-
-    /// Checks that the tools of these rows exist.
-    pub(super) fn check(&self, rows: &[Row]) -> Result<(), String> {
-        let needs = [
-            (Row::Snapshot, &self.etcdctl),
-            (Row::Restore, &self.etcdctl),
-            (Row::Restore, &self.etcdutl),
-        ];
-        match needs.into_iter().find(|(row, tool)| rows.contains(row) && !tool.is_file()) {
-            Some((row, tool)) => Err(format!("the row {} needs {}", row.name(), tool.display())),
-            None => Ok(()),
+    /// Uses the given `etcdctl` and `etcdutl`, or those beside the server. Checks that the tools of
+    /// these rows exist.
+    pub(super) fn find(
+        side: &Side,
+        given: [&Option<PathBuf>; 2],
+        rows: &[Row],
+    ) -> Result<Self, Broken> {
+        let etcdctl = given[0].clone().unwrap_or_else(|| side.tool("etcdctl"));
+        let etcdutl = given[1].clone().unwrap_or_else(|| side.tool("etcdutl"));
+        let needs = [(Row::Snapshot, &etcdctl), (Row::Restore, &etcdctl), (Row::Restore, &etcdutl)];
+        for (row, tool) in needs {
+            if rows.contains(&row) && !tool.is_file() {
+                return Err(Broken(format!("the row {} needs {}", row.name(), tool.display())));
+            }
         }
+        Ok(Self { side: side.clone(), etcdctl, etcdutl })
     }
 }
 
@@ -94,7 +94,7 @@ impl<'a> Turn<'a> {
             Store::Small(members) => (members, KEYS),
             Store::Shuffled => (1, SHUFFLED_KEYS),
         };
-        let mut cluster = start(&programs.side, members);
+        let mut cluster = programs.side.start(members);
         let endpoints = leader_first(&mut cluster);
         let pool = || Pool::open(&endpoints, 1);
         match store {
@@ -201,8 +201,7 @@ impl<'a> Turn<'a> {
     }
 
     fn compact(&self) -> Result<(), Broken> {
-        let status = self.cluster.members[0].client().status();
-        let revision = status.map_err(|failure| Broken(failure.to_string()))?.revision;
+        let revision = self.cluster.members[0].client().status()?.revision;
         self.ask(COMPACT, &framed(&CompactionRequest { revision, physical: true })).map(drop)
     }
 
@@ -238,8 +237,7 @@ impl<'a> Turn<'a> {
     }
 
     fn ask(&self, path: &'static str, message: &[u8]) -> Result<Vec<u8>, Broken> {
-        let answer = Pool::open(&self.cluster.endpoints(), 1)?.ask(path, message, WORK_MAX);
-        answer.map_err(|failure| Broken(format!("{path}: {failure}")))
+        Pool::open(&self.cluster.endpoints(), 1)?.ask(path, message, WORK_MAX)
     }
 }
 

@@ -1,8 +1,7 @@
 //! An HTTP/2 connection with many streams.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::mem;
+use std::{fmt, mem};
 
 use prost::Message;
 
@@ -34,7 +33,7 @@ const INITIAL_WINDOW_SIZE: u16 = 4;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct StreamId(u32);
 
-/// A connection failed. The text contains the reason.
+/// A connection or a measurement failed. The text contains the reason.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
 pub struct Broken(pub(crate) String);
@@ -42,6 +41,12 @@ pub struct Broken(pub(crate) String);
 impl From<std::io::Error> for Broken {
     fn from(error: std::io::Error) -> Self {
         Self(error.to_string())
+    }
+}
+
+impl From<integration::Failure> for Broken {
+    fn from(failure: integration::Failure) -> Self {
+        Self(failure.to_string())
     }
 }
 

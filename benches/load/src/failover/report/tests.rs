@@ -1,9 +1,11 @@
 use std::time::Duration;
 
-use super::{Cell, FailoverReport};
+use super::{Cell, dots, json, plot};
 use crate::failover::fault::Fault;
 use crate::failover::history::{Experience, Latency};
 use crate::failover::round::Round;
+use crate::report::Report;
+use crate::runner::Runner;
 
 /// A cell of the candidate, with a round for each pause.
 fn cell(fault: Fault, pauses_ms: &[u64]) -> Cell {
@@ -22,8 +24,16 @@ fn cell(fault: Fault, pauses_ms: &[u64]) -> Cell {
     Cell { server: 1, is_candidate: true, members: 3, fault, overlap: 1, rounds, failures }
 }
 
-fn report() -> FailoverReport {
-    let mut report = FailoverReport::new(vec!["etcd".to_owned(), "etcdd".to_owned()]);
+fn report(cells: &[Cell]) -> Report {
+    let mut runner = Runner::new(Report::new(vec!["etcd".into(), "etcdd".into()], "here"));
+    for cell in cells {
+        runner.server = cell.server;
+        cell.report(&mut runner);
+    }
+    runner.report
+}
+
+fn both() -> Vec<Cell> {
     let mut reference =
         Cell { server: 0, is_candidate: false, overlap: 3, ..cell(Fault::Kill, &[7_000, 7_000]) };
     for round in &mut reference.rounds {
@@ -31,9 +41,7 @@ fn report() -> FailoverReport {
         round.hit.errors.insert("lost".to_owned(), 1);
         round.latencies[1].has_failed = true;
     }
-    report.add(reference);
-    report.add(cell(Fault::Kill, &[40, 300, 60]));
-    report
+    vec![reference, cell(Fault::Kill, &[40, 300, 60])]
 }
 
 #[test]
@@ -59,45 +67,47 @@ fn only_errors_at_surviving_members_miss_a_target() {
 
 #[test]
 fn wrong_versions_and_failed_rounds_are_reported() {
-    assert!(report().is_clean());
+    assert!(report(&both()).failures.is_empty());
     let mut cells = [(); 3].map(|()| cell(Fault::Kill, &[50]));
     cells[0].rounds[0].violations.push("wrong version".to_owned());
     cells[1].rounds[0].is_unrecovered = true;
     cells[2].failures.push("no start".to_owned());
     for (cell, text) in cells.into_iter().zip(["wrong version", "no recovery", "no start"]) {
-        let mut report = report();
-        report.add(cell);
-        let markdown = report.markdown();
-        assert!(!report.is_clean() && markdown.contains("**missed**"), "{markdown}");
-        assert!(markdown.contains(&format!("- kill, 3 members, etcdd: {text}")), "{markdown}");
+        let report = report(&[cell]);
+        assert!(!report.meets_targets());
+        assert!(report.failures[0].starts_with(&format!("kill, etcdd: {text}")), "{report:?}");
     }
 }
 
 #[test]
 fn tables_and_json_contain_pauses_errors_and_targets() {
-    let markdown = report().markdown();
+    let markdown = report(&both()).markdown();
     for expected in [
-        "| kill | 3 | etcd | 2 | 3 | 7.000 s | 7.000 s | 4 | 7.000 s | – |\n",
-        "| kill | 3 | etcdd | 3 | 1 | 0.060 s | 0.300 s | 0 | 0.060 s | met: median 0.15 s, ",
-        "- kill, 3 members, etcd: 4 × timed out\n",
-        "| kill | 3 | etcd | 0 | 0 | 2 × lost |\n",
-        "staggered starts",
+        "| kill | pause, s | 7 | 0.0600 (0.0400–0.3000) = 116.67× | ≤ 0.15 | yes |\n",
+        "| kill | longest pause, s | 7 | 0.3000 = 23.33× | ≤ 0.35 | yes |\n",
+        "| kill | new leader, s | 7 | 0.0600 ",
+        "| kill | errors | 4 | 0 | ≤ 0 | yes |\n",
+        "| kill | rounds | 2 | 3 |",
+        "| kill | rounds at once | 3 | 1 |",
+        "| kill | successes at the hit member | 0 | 0 |",
+        "kill, etcd: 4 × timed out\n",
+        "kill, etcd: at the hit member, 2 × lost\n",
     ] {
         assert!(markdown.contains(expected), "{expected} is not in {markdown}");
     }
-    let json = report().json();
+    let json = json(&report(&[]), &both());
     assert_eq!(json["cells"][0]["rounds"][1]["survivors"]["errors"]["timed out"], 2);
     assert_eq!(json["cells"][1]["meets_target"], true);
 }
 
 #[test]
 fn the_plot_has_a_panel_for_each_fault_and_merges_equal_dots() {
-    assert_eq!(FailoverReport::new(Vec::new()).plot(), None);
-    let mut report = report();
-    report.add(cell(Fault::Stall, &[700]));
-    let plot = report.plot().expect("there are requests");
+    assert_eq!(plot(&report(&[]), &[]), None);
+    let mut cells = both();
+    cells.push(cell(Fault::Stall, &[700]));
+    let plot = plot(&report(&[]), &cells).expect("there are requests");
     assert!(plot.contains("\nkill\n") && plot.contains("\nstall\n") && !plot.contains("freeze"));
     // Before the fault: one for each server and panel. After it: the candidate's four requests.
     assert_eq!(plot.matches("<circle").count(), 3 + 4, "{plot}");
-    assert_eq!(report.dots(Fault::Kill).iter().filter(|dot| dot.is_cross).count(), 1);
+    assert_eq!(dots(&cells, Fault::Kill).iter().filter(|dot| dot.is_cross).count(), 1);
 }

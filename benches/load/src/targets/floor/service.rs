@@ -24,8 +24,7 @@ use urls::Urls;
 
 use super::replica::FloorMember;
 use crate::message::key;
-use crate::request::{PREFIX, PUT, RANGE, TXN};
-use crate::versus::VALUE_BYTES;
+use crate::request::{PREFIX, PUT, RANGE, TXN, VALUE_BYTES};
 use crate::wire::framed;
 
 /// The defaults of etcd.

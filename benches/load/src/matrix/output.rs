@@ -1,0 +1,160 @@
+//! The matrix as Markdown, as JSON, and as a self-contained HTML page with colours and plots.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use super::cell::Cell;
+use super::parts::Combination;
+use crate::plot::chart::{Bar, COLOURS, bars};
+use crate::report::{Case, LEGEND, Line, Report, failed, plural, readable, table};
+
+const STYLE: &str = "body{font:14px sans-serif;margin:2em;max-width:110em}\
+    table{border-collapse:collapse;margin:1em 0}\
+    td,th{border:1px solid #d4d4d4;padding:2px 8px;text-align:right;font-size:12px}\
+    td:first-child,td:nth-child(2),th{text-align:left}\
+    .g2{background:#86efac}.g1{background:#dcfce7}.b1{background:#fee2e2}.b2{background:#fca5a5}\
+    svg{display:inline-block;width:34em;height:auto;margin:.5em}";
+
+/// The figures that have plots.
+const PICTURED: [&str; 5] = ["per second", "p50 ms", "p99 ms", "seconds", "resident MiB"];
+
+/// Explains the reference and the empty cells of a table.
+const EMPTY: &str = "The reference is the first combination. \
+    An empty cell (–) was not measured: members without durable data \
+     are not restarted, only transports are compared over a bad link, and only engines are \
+     compared with 10,000,000 keys, on one member. Transports need more than one member, and solo \
+     supports only one.";
+
+/// The columns of [`by_combination`]: heading, load and figure.
+const HEADLINES: [(&str, &str, &str); 7] = [
+    ("puts per second", "put, 1000 clients", "per second"),
+    ("their p99", "put, 1000 clients", "p99 ms"),
+    ("bytes written", "put, 1000 clients", "KiB written each"),
+    ("p50 of a lone put", "put, 1 client", "p50 ms"),
+    ("gets per second", "linearizable get, 1000 clients", "per second"),
+    ("memory", "100000 keys", "resident MiB"),
+    ("disk space", "100000 keys", "disk MiB"),
+];
+
+pub(super) fn markdown(cells: &[Cell], conditions: &str) -> String {
+    let mut text = format!("{conditions}\n\n{LEGEND} {EMPTY}\n");
+    for (members, report) in reports(cells) {
+        text += &format!("\n## {}\n\n{}", plural(members, "member"), report.table());
+    }
+    text + &failed(&failures(cells))
+}
+
+/// A table with a row for each cell. Its numbers are divided by those of the first cell.
+pub(super) fn by_combination(cells: &[Cell]) -> String {
+    let report = report(cells.iter());
+    let row = |(server, cell): (usize, &Cell)| {
+        let ratios = HEADLINES.map(|(_, load, name)| {
+            let numbers = report.median(server, load, name).zip(report.median(0, load, name));
+            numbers.map_or_else(|| "–".to_owned(), |(own, first)| format!("{:.2}", own / first))
+        });
+        let Combination { log, engine, transport, .. } = cell.combination;
+        [&[log, engine, transport].map(|part| format!("`{part}`"))[..], &ratios].concat()
+    };
+    let headings = [&["raft log", "engine", "transport"][..], &HEADLINES.map(|line| line.0)];
+    table(&headings.concat(), cells.iter().enumerate().map(row)) + &failed(&failures(cells))
+}
+
+pub(super) fn json(cells: &[Cell], conditions: &str) -> String {
+    let mut rows = Vec::new();
+    for (members, report) in reports(cells) {
+        for line in &report.lines {
+            for (server, name) in report.servers.iter().enumerate() {
+                rows.push(json!({
+                    "members": members,
+                    "load": line.case.load,
+                    "measure": line.name,
+                    "combination": name,
+                    "value": line.median(server),
+                    "better_than_usual": line.gain(0, server),
+                }));
+            }
+        }
+    }
+    let value = json!({ "conditions": conditions, "rows": rows, "failures": failures(cells) });
+    format!("{value:#}\n")
+}
+
+pub(super) fn html(cells: &[Cell], conditions: &str) -> String {
+    let mut text = format!(
+        "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>etcdd, part by part\
+         </title>\n<style>{STYLE}</style>\n<h1>etcdd, part by part</h1>\n<p>{}</p>\n\
+         <p>{LEGEND} {EMPTY}</p>\n",
+        escaped(conditions),
+    );
+    for (members, report) in reports(cells) {
+        text += &format!("<h2>{}</h2>\n<table>\n<tr><th>load<th>figure", plural(members, "member"));
+        text.extend(report.servers.iter().map(|name| format!("<th>{}", escaped(name))));
+        for line in &report.lines {
+            text += &format!("\n<tr><td>{}<td>{}", escaped(&line.case.load), line.name);
+            for server in 0..report.servers.len() {
+                let class = class(line.gain(0, server));
+                text += &format!("<td class=\"{class}\">{}", report.cell(line, server));
+            }
+        }
+        text += "\n</table>\n";
+        let pictured = report.lines.iter().filter(|line| PICTURED.contains(&line.name));
+        text.extend(pictured.map(|line| picture(&report.servers, line)));
+    }
+    text.extend(failures(cells).iter().map(|why| format!("<p>Failed: {}</p>\n", escaped(why))));
+    text + "</html>\n"
+}
+
+/// A report for each size of cluster.
+fn reports(cells: &[Cell]) -> impl Iterator<Item = (usize, Report)> {
+    let sizes: BTreeSet<usize> = cells.iter().map(|cell| cell.members).collect();
+    sizes.into_iter().map(|size| (size, report(cells.iter().filter(|cell| cell.members == size))))
+}
+
+/// A report whose servers are combinations. The cells of a combination follow each other.
+fn report<'a>(cells: impl Iterator<Item = &'a Cell>) -> Report {
+    let cells: Vec<&Cell> = cells.collect();
+    let columns = || cells.chunk_by(|one, next| one.combination == next.combination);
+    let servers = columns().map(|column| column[0].combination.name()).collect();
+    let mut report = Report { servers, tested: 1, ..Report::default() };
+    for (server, column) in columns().enumerate() {
+        for (load, figure) in column.iter().flat_map(|cell| &cell.figures) {
+            report.add(server, &Case::new(load, None), &[*figure]);
+        }
+    }
+    report
+}
+
+fn failures(cells: &[Cell]) -> Vec<String> {
+    cells.iter().flat_map(|cell| cell.failures.clone()).collect()
+}
+
+/// The CSS class of a cell: green (`g`) if it is better than the default combination, red (`b`) if
+/// it is worse.
+fn class(gain: Option<f64>) -> &'static str {
+    match gain {
+        Some(gain) if gain >= 1.5 => "g2",
+        Some(gain) if gain >= 1.1 => "g1",
+        Some(gain) if gain <= 1.0 / 1.5 => "b2",
+        Some(gain) if gain <= 1.0 / 1.1 => "b1",
+        _ => "",
+    }
+}
+
+/// A plot with a bar for each combination.
+fn picture(names: &[String], line: &Line) -> String {
+    let numbers = names.iter().zip(0..).filter_map(|(name, at)| Some((name, line.median(at)?)));
+    let rows = numbers.enumerate().map(|(position, (name, number))| Bar {
+        name: name.clone(),
+        span: 0.0..number,
+        label: readable(Some(number)),
+        colour: COLOURS[position.min(1)],
+    });
+    let rows: Vec<Bar> = rows.collect();
+    let most = rows.iter().map(|bar| bar.span.end).fold(0.001, f64::max);
+    bars(&format!("{}: {}", line.case, line.name), &[], 0.0..most, &rows)
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;")
+}

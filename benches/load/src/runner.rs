@@ -1,0 +1,177 @@
+//! Lets servers take turns, collects their figures and failures, and prints the progress.
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use crate::figure::Figure;
+use crate::plot;
+use crate::report::{Case, Report, clock, readable};
+use crate::usage::MachineTime;
+use crate::wire::Broken;
+
+/// A comparison that is running.
+#[derive(Debug)]
+pub(crate) struct Runner {
+    pub(crate) report: Report,
+    /// The size of the current clusters, if the benchmark has several sizes.
+    pub(crate) members: Option<usize>,
+    /// The position of the server whose turn it is.
+    pub(crate) server: usize,
+    /// The folder to which [`Runner::done`] saves the report.
+    pub(crate) folder: Option<PathBuf>,
+    /// The estimated duration of the whole run if there is one, and of the steps that are done.
+    pub(crate) planned: Option<Duration>,
+    done: Duration,
+    round: usize,
+    started: Instant,
+    machine: MachineTime,
+}
+
+impl Runner {
+    pub(crate) fn new(report: Report) -> Self {
+        Self {
+            report,
+            members: None,
+            server: 0,
+            folder: None,
+            planned: None,
+            done: Duration::ZERO,
+            round: 1,
+            started: Instant::now(),
+            machine: MachineTime::now(),
+        }
+    }
+
+    /// Gives each side one turn in each round. The sides have the order of the report's servers. A
+    /// failure ends only its turn, and is reported for `load`.
+    pub(crate) fn turns<S>(
+        &mut self,
+        load: &str,
+        sides: &[S],
+        rounds: usize,
+        mut turn: impl FnMut(&mut Self, &S) -> Result<(), Broken>,
+    ) {
+        for round in 1..=rounds {
+            for (server, side) in sides.iter().enumerate() {
+                (self.round, self.server) = (round, server);
+                self.step(load, |runner| turn(runner, side));
+            }
+        }
+    }
+
+    /// Runs a part of a turn. A failure ends only this part.
+    pub(crate) fn step(&mut self, load: &str, step: impl FnOnce(&mut Self) -> Result<(), Broken>) {
+        if let Err(Broken(reason)) = attempt(|| step(self)) {
+            self.fail(load, &reason);
+        }
+    }
+
+    /// Whether it is the turn of the server to test.
+    pub(crate) fn is_tested(&self) -> bool {
+        self.server == self.report.tested
+    }
+
+    pub(crate) fn case(&self, load: &str) -> Case {
+        Case::new(load, self.members)
+    }
+
+    /// Adds figures of the current server.
+    pub(crate) fn add(&mut self, load: &str, figures: &[Figure]) {
+        for Figure(name, value, _) in figures {
+            self.log(load, &format!("{name}: {}", readable(Some(*value))));
+        }
+        self.report.add(self.server, &self.case(load), figures);
+    }
+
+    /// Adds a fact that does not fit into the table.
+    pub(crate) fn note(&mut self, load: &str, text: &str) {
+        self.report.notes.push(self.log(load, text));
+    }
+
+    pub(crate) fn fail(&mut self, load: &str, reason: &str) {
+        eprint!("FAILED ");
+        self.report.failures.push(self.log(load, reason));
+    }
+
+    /// Counts a step as done that was estimated to take this long. Saves the report, so that an
+    /// aborted run has results too.
+    pub(crate) fn done(&mut self, estimate: Duration) {
+        self.done += estimate;
+        let Some(folder) = &self.folder else { return };
+        let mut files = plot::all(&self.report);
+        files.push(("versus.md", self.report.markdown()));
+        files.push(("versus.json", format!("{:#}\n", self.report.json())));
+        if let Err(error) = files.iter().try_for_each(|(name, text)| save(folder, name, text)) {
+            eprintln!("{error}");
+        }
+    }
+
+    /// Prints the report. Returns whether nothing has failed.
+    pub(crate) fn finish(&self) -> bool {
+        print!("{}{}", self.report.markdown(), MachineTime::now().report_since(self.machine));
+        self.report.failures.is_empty()
+    }
+
+    /// Puts the current turn before a text, and prints both with the elapsed and the expected time.
+    fn log(&self, load: &str, text: &str) -> String {
+        let elapsed = self.started.elapsed();
+        let total = self.planned.map_or_else(String::new, |planned| {
+            let share = self.done.as_secs_f64() / planned.as_secs_f64().max(1.0);
+            // After 5 % of the run, the elapsed time predicts the total better than the plan does.
+            let total = if share > 0.05 { elapsed.div_f64(share.min(1.0)) } else { planned };
+            format!(" of about {}", clock(total))
+        });
+        let round = if self.round > 1 { format!(", round {}", self.round) } else { String::new() };
+        let line =
+            format!("{}, {}{round}: {text}", self.case(load), self.report.servers[self.server]);
+        eprintln!("[{}{total}] {line}", clock(elapsed));
+        line
+    }
+}
+
+/// Runs a measurement. `integration` panics if a server does not start or behave as expected, and
+/// this function returns the panic as an error.
+pub(crate) fn attempt<T>(measure: impl FnOnce() -> Result<T, Broken>) -> Result<T, Broken> {
+    catch_unwind(AssertUnwindSafe(measure)).unwrap_or_else(|panic| Err(Broken(reason(&*panic))))
+}
+
+/// The message of a panic.
+pub(crate) fn reason(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic").to_owned()
+}
+
+/// Replaces a file atomically, so that an aborted run leaves no truncated file. Creates its folder.
+pub(crate) fn save(folder: &Path, name: &str, text: &str) -> io::Result<()> {
+    let new = folder.join(format!(".{name}"));
+    fs::create_dir_all(folder)
+        .and_then(|()| fs::write(&new, text))
+        .and_then(|()| fs::rename(&new, folder.join(name)))
+        .map_err(|error| io::Error::other(format!("cannot write to {}: {error}", folder.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::figure::Goal;
+
+    #[test]
+    fn a_panic_ends_only_its_turn_and_finished_steps_are_saved() {
+        let dir = tempfile::TempDir::new().expect("a temporary folder");
+        let mut runner = Runner::new(Report::new(vec!["a".into(), "b".into()], "here"));
+        runner.folder = Some(dir.path().join("new"));
+        runner.turns("put", &[Some(4.0), None], 2, |runner, seconds| {
+            runner.add("put", &[Figure("seconds", seconds.expect("no start"), Goal::Cost)]);
+            runner.done(Duration::ZERO);
+            Ok(())
+        });
+        assert_eq!(runner.report.failures, ["put, b: no start", "put, b, round 2: no start"]);
+        assert!(!runner.finish());
+        let read = |name| fs::read_to_string(dir.path().join("new").join(name)).expect("a file");
+        assert!(read("versus.md").ends_with("| seconds | 4 | – |\n\nFAILED: put, b: no start\n"));
+        assert!(read("versus.json").contains("\"median\": 4.0"));
+    }
+}
