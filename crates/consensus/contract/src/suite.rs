@@ -134,7 +134,19 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Every healthy cluster must elect a leader within this many election timeouts.
 const PATIENCE: u32 = 20;
 
-fn config(id: NodeId) -> Config {
+/// Limits that a test reaches only on purpose.
+pub const LIMITS: Limits = Limits {
+    message_bytes_max: 1 << 20,
+    inflight_messages_max: 512,
+    inflight_bytes_max: 1 << 24,
+    uncommitted_bytes_max: 1 << 24,
+    cached_bytes_max: 1 << 24,
+    apply_bytes_max: 1 << 20,
+};
+
+/// The configuration of a member in a test, with etcd's default timeouts.
+#[must_use]
+pub fn config(id: NodeId) -> Config {
     Config {
         id,
         heartbeat: HEARTBEAT,
@@ -142,14 +154,7 @@ fn config(id: NodeId) -> Config {
         pre_vote: true,
         check_quorum: true,
         reads: ReadPolicy::Quorum,
-        limits: Limits {
-            message_bytes_max: 1 << 20,
-            inflight_messages_max: 512,
-            inflight_bytes_max: 1 << 24,
-            uncommitted_bytes_max: 1 << 24,
-            cached_bytes_max: 1 << 24,
-            apply_bytes_max: 1 << 20,
-        },
+        limits: LIMITS,
         seed: 7,
     }
 }

@@ -48,7 +48,14 @@ impl Image {
         self.entry(index).map(|entry| entry.term)
     }
 
-    fn append(&mut self, entries: &[Entry], state: Option<HardState>) {
+    /// The start of a machine with this log, whose state machine has applied this index.
+    pub fn start(&self, conf_state: ConfState, applied: Index) -> Start {
+        let marker = Marker { position: self.head, conf_state };
+        Start { marker, hard_state: self.state, runs: self.runs(), last: self.last(), applied }
+    }
+
+    /// Stores the entries in place of all from their first index on, and the hard state.
+    pub fn append(&mut self, entries: &[Entry], state: Option<HardState>) {
         if let Some(first) = entries.first() {
             assert!(
                 self.head.index < first.index && first.index <= self.last().index.next(),
@@ -63,12 +70,14 @@ impl Image {
         self.state = state.unwrap_or(self.state);
     }
 
-    fn install(&mut self, head: Position) {
+    /// Empties the log, which continues after this position.
+    pub fn install(&mut self, head: Position) {
         self.head = head;
         self.entries.clear();
     }
 
-    fn trim(&mut self, index: Index) {
+    /// Removes the entries up to this index.
+    pub fn trim(&mut self, index: Index) {
         let term = self.term(index).expect("a log is trimmed to an entry that it contains");
         self.entries.retain(|entry| entry.index > index);
         self.head = Position { term, index };
@@ -160,13 +169,7 @@ impl Member {
         let term = self.disk.term(applied).expect("the log contains the engine's applied index");
         self.applied = Position { term, index: applied };
         self.given = self.disk.clone();
-        let start = Start {
-            marker: Marker { position: self.disk.head, conf_state },
-            hard_state: self.disk.state,
-            runs: self.disk.runs(),
-            last: self.disk.last(),
-            applied,
-        };
+        let start = self.disk.start(conf_state, applied);
         self.machine = Some((self.make)(self.now, self.config.clone(), start));
     }
 

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus::suite::{self, Image};
 use consensus::{
     Body, Config, Consensus, Effect, JournalEffect, JournalEvent, Limits, Loss, Marker, Message,
-    ReadPolicy, ReadTicket, Refused, Role, Start, WriteTicket,
+    ReadTicket, Refused, Role, WriteTicket,
 };
 use consensus_journal::Journaled;
 use journal::{
@@ -111,23 +112,10 @@ impl World {
     }
 
     fn start_at(&mut self, id: u64, position: Position, witness: HardState) {
-        let config = Config {
-            id: NodeId(id),
-            heartbeat: Duration::from_millis(100),
-            election_timeout: Duration::from_secs(1),
-            pre_vote: true,
-            check_quorum: true,
-            reads: ReadPolicy::Quorum,
-            limits: LIMITS,
-            seed: 1,
-        };
-        let start = Start {
-            marker: Marker { position, conf_state: self.conf.clone() },
-            hard_state: HardState { commit: position.index, ..witness },
-            runs: Vec::new(),
-            last: position,
-            applied: position.index,
-        };
+        let config = Config { limits: LIMITS, seed: 1, ..suite::config(NodeId(id)) };
+        let state = HardState { commit: position.index, ..witness };
+        let log = Image { head: position, entries: Vec::new(), state };
+        let start = log.start(self.conf.clone(), position.index);
         let member = Member {
             machine: Journaled::new(self.now, config, start, CLUSTER),
             mishaps: VecDeque::new(),

@@ -15,11 +15,9 @@ use std::rc::Rc;
 use std::vec::Vec;
 use std::{format, println};
 
-use consensus::{
-    Config, Consensus, Effect, Limits, Marker, Message, ReadPolicy, Start, TermRun, WriteTicket,
-};
-use core::time::Duration;
-use units::{ConfState, Entry, HardState, Index, NodeId, Position, Term, Time};
+use consensus::suite::{self, Image};
+use consensus::{Config, Consensus, Effect, Message, WriteTicket};
+use units::{ConfState, Entry, HardState, Index, NodeId, Term, Time};
 
 use super::Raft;
 use crate::leading::RoleState;
@@ -38,8 +36,7 @@ struct Allowed {
 #[derive(Clone)]
 struct Member {
     machine: Raft,
-    entries: Vec<Entry>,
-    state: HardState,
+    disk: Image,
     writes: VecDeque<(WriteTicket, Vec<Entry>, Option<HardState>)>,
     /// A hash of everything that determines the member's future.
     fingerprint: u64,
@@ -56,53 +53,23 @@ struct World {
     committed: Vec<Entry>,
 }
 
-fn config(id: NodeId) -> Config {
-    Config {
-        id,
-        heartbeat: Duration::from_millis(100),
-        election_timeout: Duration::from_millis(1000),
-        pre_vote: false,
-        check_quorum: false,
-        reads: ReadPolicy::Quorum,
-        limits: Limits {
-            message_bytes_max: 1 << 20,
-            inflight_messages_max: 8,
-            inflight_bytes_max: 1 << 20,
-            uncommitted_bytes_max: 1 << 20,
-            cached_bytes_max: 1 << 20,
-            apply_bytes_max: 1 << 20,
-        },
-        seed: 1,
-    }
-}
-
 fn ids() -> [NodeId; 3] {
     [1, 2, 3].map(NodeId)
 }
 
 /// A machine that starts with this content of its disk.
-fn machine(id: NodeId, entries: &[Entry], hard_state: HardState) -> Raft {
-    let mut runs: Vec<TermRun> = Vec::new();
-    for entry in entries {
-        if runs.last().is_none_or(|run| run.term < entry.term) {
-            runs.push(TermRun { first: entry.index, term: entry.term });
-        }
-    }
-    let last = entries.last();
-    let last = last
-        .map_or_else(Position::default, |entry| Position { term: entry.term, index: entry.index });
+fn machine(id: NodeId, disk: &Image) -> Raft {
+    let mut config = Config { pre_vote: false, check_quorum: false, seed: 1, ..suite::config(id) };
+    config.limits.inflight_messages_max = 8;
     let conf_state = ConfState { voters: ids().to_vec(), ..ConfState::default() };
-    let marker = Marker { conf_state, ..Marker::default() };
-    let start = Start { marker, hard_state, runs, last, applied: Index(0) };
-    Raft::new(Time::ZERO, config(id), start)
+    Raft::new(Time::ZERO, config, disk.start(conf_state, Index(0)))
 }
 
 impl World {
     fn new(allowed: Allowed) -> Self {
         let member = |id| Member {
-            machine: machine(id, &[], HardState::default()),
-            entries: Vec::new(),
-            state: HardState::default(),
+            machine: machine(id, &Image::default()),
+            disk: Image::default(),
             writes: VecDeque::new(),
             fingerprint: 0,
         };
@@ -161,7 +128,7 @@ impl World {
                 next.allowed.crashes -= 1;
                 let member = next.member(place);
                 member.writes.clear();
-                member.machine = machine(ids()[place], &member.entries, member.state);
+                member.machine = machine(ids()[place], &member.disk);
                 found(next.settle(place));
             }
         }
@@ -177,11 +144,7 @@ impl World {
     fn finish_write(&mut self, place: usize) {
         let member = self.member(place);
         let (ticket, entries, state) = member.writes.pop_front().expect("a write is unfinished");
-        if let Some(first) = entries.first() {
-            member.entries.truncate((first.index.0 - 1) as usize);
-            member.entries.extend(entries);
-        }
-        member.state = state.unwrap_or(member.state);
+        member.disk.append(&entries, state);
         member.machine.persisted(member.machine.now, ticket);
     }
 
@@ -206,7 +169,7 @@ impl World {
                 }
                 Effect::ReadLog { first, .. } => {
                     let member = self.member(place);
-                    let entries = member.entries[(first.0 - 1) as usize..].to_vec();
+                    let entries = member.disk.entries[(first.0 - 1) as usize..].to_vec();
                     member.machine.entries_read(member.machine.now, first, entries);
                 }
                 Effect::Send(message) => {
@@ -241,7 +204,7 @@ impl World {
             let index = Index(self.committed.len() as u64 + 1);
             let entry = self.members[place].machine.log.cached(index, index).next();
             let entry = entry.expect("the limit keeps all entries in memory").clone();
-            let holders = self.members.iter().filter(|member| member.entries.contains(&entry));
+            let holders = self.members.iter().filter(|member| member.disk.entries.contains(&entry));
             assert!(
                 holders.count() >= 2,
                 "{entry:?} is committed, but it is not durable on a quorum"
@@ -266,13 +229,13 @@ impl World {
 impl Member {
     /// Hashes the member without its time, because a test fires timers explicitly.
     fn look(&self) -> u64 {
-        let Self { machine, entries, state, writes, .. } = self;
+        let Self { machine, disk, writes, .. } = self;
         let role = match &machine.role {
             RoleState::Leader(leading) => format!("{:?}", leading.peers),
             role => format!("{role:?}"),
         };
         hash(&format!(
-            "{:?}{:?}{role}{:?}{:?}{:?}{entries:?}{state:?}{writes:?}",
+            "{:?}{:?}{role}{:?}{:?}{:?}{disk:?}{writes:?}",
             machine.state, machine.leader, machine.log, machine.writes, machine.outbox
         ))
     }
@@ -339,7 +302,8 @@ fn a_heartbeat_commits_no_entry_that_the_leader_may_have_replaced() {
             index: Index(index),
             data: bytes::Bytes::new(),
         });
-        let mut raft = machine(me, &entries, HardState { term: Term(2), ..HardState::default() });
+        let state = HardState { term: Term(2), ..HardState::default() };
+        let mut raft = machine(me, &Image { entries: entries.into(), state, ..Image::default() });
         let body = consensus::Body::Heartbeat { commit: Index(2), context: bytes::Bytes::new() };
         raft.step(Time::ZERO, Message { from: leader, to: me, term: Some(Term(2)), body });
         assert_eq!(raft.state.commit, Index(committed));

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::suite::{Cluster, Make, Member};
-use consensus::{Body, Config, Limits, Marker, Message, ReadPolicy, ReadTicket};
+use consensus::suite::{Cluster, LIMITS, Make, Member, config};
+use consensus::{Body, Config, Limits, Marker, Message, ReadTicket};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term};
 
 use crate::random::Dice;
@@ -37,24 +37,10 @@ impl Talk {
         let mut cluster = Cluster::new(make, conf);
         let cached_bytes_max = if dice.chance(500) { 0 } else { 1 << 20 };
         let check_quorum = dice.chance(500);
-        for id in 1..=3 {
-            cluster.add(Config {
-                id: NodeId(id),
-                heartbeat: Duration::from_millis(100),
-                election_timeout: Duration::from_millis(1000),
-                pre_vote: seed.is_multiple_of(2),
-                check_quorum,
-                reads: ReadPolicy::Quorum,
-                limits: Limits {
-                    message_bytes_max: 1 << 20,
-                    inflight_messages_max: 4,
-                    inflight_bytes_max: 1 << 20,
-                    uncommitted_bytes_max: 1 << 20,
-                    cached_bytes_max,
-                    apply_bytes_max: 1 << 20,
-                },
-                seed,
-            });
+        let pre_vote = seed.is_multiple_of(2);
+        for id in (1..=3).map(NodeId) {
+            let limits = Limits { inflight_messages_max: 4, cached_bytes_max, ..LIMITS };
+            cluster.add(Config { pre_vote, check_quorum, limits, seed, ..config(id) });
         }
         Self { cluster, dice }
     }

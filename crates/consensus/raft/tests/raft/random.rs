@@ -490,14 +490,12 @@ fn config(dice: &mut Dice, seed: u64) -> Config {
     let check_quorum = dice.chance(850);
     let lease = check_quorum && dice.chance(200);
     Config {
-        id: NodeId(1),
-        heartbeat: Duration::from_millis(100),
-        election_timeout: Duration::from_millis(1000),
         pre_vote: dice.chance(750),
         check_quorum,
         reads: if lease { ReadPolicy::Lease } else { ReadPolicy::Quorum },
         limits,
         seed,
+        ..consensus::suite::config(NodeId(1))
     }
 }
 

@@ -404,9 +404,6 @@ fn config(args: &mut ArgumentConsumer<'_>) -> Result<Config, Box<dyn Error>> {
         Ok(args.take_key(name).map_or(Ok(true), str::parse)?)
     };
     Ok(Config {
-        id: NodeId(1),
-        heartbeat: Duration::from_millis(100),
-        election_timeout: Duration::from_millis(1000),
         pre_vote: yes("pre_vote")?,
         check_quorum: yes("check_quorum")?,
         reads: match args.take_key("reads") {
@@ -415,6 +412,7 @@ fn config(args: &mut ArgumentConsumer<'_>) -> Result<Config, Box<dyn Error>> {
         },
         limits,
         seed: 1,
+        ..consensus::suite::config(NodeId(1))
     })
 }
 

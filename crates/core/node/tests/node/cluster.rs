@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Config as ConsensusConfig, Consensus, Limits, ReadPolicy, Solo, TermRun};
+use consensus::suite::{self, Image};
+use consensus::{Config as ConsensusConfig, Consensus, Limits, Solo};
 use node::{
     Config, Effect, Event, Intake, Marker, Node, ReadTicket, SpoolTicket, Start, Ticket,
     TrimPolicy, Urgency, Verdict,
@@ -23,9 +24,7 @@ const LONG: Duration = Duration::from_secs(10);
 
 struct Member {
     node: Node,
-    /// The position before the log's first entry.
-    head: Position,
-    log: VecDeque<Entry>,
+    log: Image,
     /// The commands that the state machine has applied.
     applied: Vec<Bytes>,
     marker: Marker,
@@ -80,26 +79,11 @@ fn limits() -> Limits {
 
 impl Member {
     fn new(part: Part, id: NodeId, marker: Marker) -> Self {
-        let config = ConsensusConfig {
-            id,
-            heartbeat: Duration::from_millis(100),
-            election_timeout: Duration::from_secs(1),
-            pre_vote: true,
-            check_quorum: true,
-            reads: ReadPolicy::Quorum,
-            limits: limits(),
-            seed: 7,
-        };
+        let config = ConsensusConfig { limits: limits(), ..suite::config(id) };
         let Position { term, index } = marker.position;
-        let hard_state = HardState { term, vote: None, commit: index };
-        let runs = Vec::<TermRun>::new();
-        let start = consensus::Start {
-            marker: marker.clone(),
-            hard_state,
-            runs,
-            last: marker.position,
-            applied: index,
-        };
+        let state = HardState { term, vote: None, commit: index };
+        let log = Image { head: marker.position, entries: Vec::new(), state };
+        let start = log.start(marker.conf_state.clone(), index);
         let policy = TrimPolicy {
             kept_entries_max: 10,
             kept_bytes_max: 1000,
@@ -111,8 +95,7 @@ impl Member {
         let start = Start { applied: marker.clone(), log: marker.position };
         Self {
             node: Node::new(config, start, consensus),
-            head: marker.position,
-            log: VecDeque::new(),
+            log,
             applied: Vec::new(),
             marker,
             taken: BTreeMap::new(),
@@ -124,14 +107,6 @@ impl Member {
             stalls: false,
             successor: None,
         }
-    }
-
-    fn write(&mut self, entries: Vec<Entry>) {
-        if let Some(first) = entries.first() {
-            let keep = first.index.0 - self.head.index.0 - 1;
-            self.log.truncate(usize::try_from(keep).expect("a small log"));
-        }
-        self.log.extend(entries);
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Event {
@@ -216,7 +191,7 @@ impl World {
     fn carry_out(&mut self, id: NodeId, effect: Effect) {
         match effect {
             Effect::Append { ticket, entries, .. } => {
-                self.member(id).write(entries);
+                self.member(id).log.append(&entries, None);
                 if !self.member(id).stalls {
                     self.handle(id, Event::Persisted { ticket });
                 }
@@ -238,8 +213,7 @@ impl World {
                 (member.marker, member.applied) =
                     spooled.expect("only a received snapshot is installed");
                 assert_eq!(member.marker, marker);
-                member.head = marker.position;
-                member.log.clear();
+                member.log.install(marker.position);
                 self.handle(id, Event::SnapshotInstalled { marker });
             }
             Effect::Outdated { .. } | Effect::ForeignHistory { .. } => {
@@ -248,7 +222,7 @@ impl World {
             Effect::ReadDone { ticket } => drop(self.member(id).done.insert(ticket)),
             Effect::ReadLog { first, last, .. } => {
                 let wanted = first..=last;
-                let log = &self.member(id).log;
+                let log = &self.member(id).log.entries;
                 let entries =
                     log.iter().filter(|entry| wanted.contains(&entry.index)).cloned().collect();
                 self.handle(id, Event::EntriesRead { first, entries });
@@ -264,9 +238,7 @@ impl World {
                 self.handle(id, Event::SnapshotTaken { to, marker: taken.0 });
             }
             Effect::Trim { marker } => {
-                let member = self.member(id);
-                member.log.retain(|entry| entry.index > marker.position.index);
-                member.head = marker.position;
+                self.member(id).log.trim(marker.position.index);
                 self.handle(id, Event::Trimmed { marker });
             }
             Effect::LeaderReady { .. } | Effect::Leadership(_) => {}
@@ -422,11 +394,11 @@ fn a_member_that_was_away_for_long_gets_a_snapshot() {
         world.propose(leader, "many");
         world.settle();
     }
-    assert!(world.member(leader).head.index > Index(50), "the log is trimmed");
+    assert!(world.member(leader).log.head.index > Index(50), "the log is trimmed");
     world.member(away).up = true;
     world.propose(leader, "last");
     world.run_until("the snapshot and the rest", |world| world.all_have("last"));
-    assert!(world.member(away).head.index > Index(50), "the log continues after the snapshot");
+    assert!(world.member(away).log.head.index > Index(50), "the log continues after the snapshot");
     let all: BTreeSet<_> = world.members.values().map(|member| &member.applied).collect();
     assert_eq!(all.len(), 1, "all members have applied the same commands");
 }
