@@ -1,14 +1,18 @@
 //! Shared code of tests that run members in one process.
 
+mod programs;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
-use consensus::{Limits, ReadPolicy};
+use consensus::Limits;
 use node::TrimPolicy;
 use state::{LeaseConfig, Version};
 use units::NodeId;
 
 use crate::{Config, Inline};
+
+pub use programs::Programs;
 
 /// Short, so that a lost leader is soon replaced.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -27,21 +31,16 @@ pub fn config(id: NodeId, spool: PathBuf) -> Config {
         client_urls: vec![format!("client://{id}")],
         version: Version { major: 3, minor: 7, patch: 1 },
         consensus: consensus::Config {
-            id,
             heartbeat: HEARTBEAT,
             election_timeout: ELECTION_TIMEOUT,
-            pre_vote: true,
-            check_quorum: true,
-            reads: ReadPolicy::Quorum,
             limits: Limits {
-                message_bytes_max: 1 << 20,
-                inflight_messages_max: 512,
                 inflight_bytes_max: 64 << 20,
                 uncommitted_bytes_max: 64 << 20,
                 cached_bytes_max: 1 << 20,
-                apply_bytes_max: 1 << 20,
+                ..consensus::suite::LIMITS
             },
             seed: 0,
+            ..consensus::suite::config(id)
         },
         state: state::Config {
             node: id,

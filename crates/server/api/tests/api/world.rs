@@ -12,10 +12,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use backend::{MemBackend, MemDisk};
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 use gateway::Gateway;
 use grpc::Grpc;
-use host::testing::ELECTION_TIMEOUT;
+use host::testing::{ELECTION_TIMEOUT, Programs};
 use host::{Config, Handle, Inbox, Parts, Resources, Space, found, start_with};
 use http_body_util::BodyExt;
 use identity::{AuthToken, Passwords};
@@ -38,8 +38,8 @@ use tokio::runtime::Handle as Runtime;
 use tokio::sync::watch;
 use tonic::codegen::Service;
 use tonic::{Code, Status};
-use transport::memory::{Memory, Network};
-use transport::{CallTicket, Lane, Peer, PeerProgram, Source, Transport};
+use transport::memory::Network;
+use transport::{Peer, PeerProgram};
 use units::{ClusterId, NodeId};
 use urls::Scheme;
 
@@ -122,11 +122,12 @@ impl World {
             peers.push(Peer { id: MEMBER, urls });
         }
         let inbox = Arc::new(Inbox::default());
+        let programs = Arc::new(Programs { others: program, ..Programs::default() });
         let parts = Parts {
             log: opened,
             backend: Arc::new(MemBackend::open(&MemDisk::new()).expect("it is new")),
             consensus: Box::new(|now, config, start| Box::new(Raft::new(now, config, start))),
-            transport: Arc::new(BesideEtcd(network.join(CLUSTER, id, inbox.clone()), program)),
+            transport: programs.transport(id, network.join(CLUSTER, id, inbox.clone()), &inbox),
             inbox,
             space: Space::of_directories(&[]),
             runtime: Runtime::current(),
@@ -223,51 +224,6 @@ impl World {
         let body = within("its end", body.collect()).await.expect("it ends").to_bytes();
         let text = String::from_utf8(body.to_vec()).expect("it is text");
         (Response::from_parts(head, ()), text)
-    }
-}
-
-/// Lets the cluster be opened. Each peer then counts as this program.
-struct BesideEtcd(Memory, Option<PeerProgram>);
-
-impl Transport for BesideEtcd {
-    fn send(&self, to: NodeId, lane: Lane, frame: Bytes) {
-        self.0.send(to, lane, frame);
-    }
-
-    fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
-        self.0.call(to, ticket, request);
-    }
-
-    fn send_snapshot(&self, to: NodeId, header: Bytes, source: Box<dyn Source>) {
-        self.0.send_snapshot(to, header, source);
-    }
-
-    fn set_peers(&self, peers: &[Peer]) {
-        self.0.set_peers(peers);
-    }
-
-    fn set_removed(&self, members: &[NodeId]) {
-        self.0.set_removed(members);
-    }
-
-    fn connected(&self, peer: NodeId) -> Option<Duration> {
-        self.0.connected(peer)
-    }
-
-    fn reports_connections(&self) -> bool {
-        self.0.reports_connections()
-    }
-
-    fn traffic(&self, peer: NodeId) -> Option<transport::Traffic> {
-        self.0.traffic(peer)
-    }
-
-    fn speaks_etcd(&self) -> bool {
-        true
-    }
-
-    fn program(&self, peer: NodeId) -> Option<PeerProgram> {
-        self.1.filter(|_| peer != MEMBER)
     }
 }
 

@@ -10,7 +10,6 @@ mod leases;
 mod levels;
 mod members;
 mod open;
-mod programs;
 mod recovery;
 mod repair;
 mod small_disk;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use backend::{MemBackend, MemDisk};
 use bytes::Bytes;
-use host::testing::{HEARTBEAT, config};
+use host::testing::{HEARTBEAT, Programs, config};
 use host::{Config, Error, Handle, Inbox, Parts, Space, found, start};
 use raftlog::Identity;
 use raftlog::memory::Disk;
@@ -20,7 +20,6 @@ use transport::memory::Network;
 use units::{ClusterId, Index, LeaseId, NodeId, Position, Revision};
 
 use crate::elections::Leaders;
-use crate::programs::Programs;
 use crate::small_disk::SmallDisk;
 use crate::stall::{Stall, StallingBackend, StallingLog};
 

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use host::Inbox;
 use parking_lot::Mutex;
 use transport::memory::Memory;
 use transport::{
@@ -15,23 +14,30 @@ use transport::{
 use units::NodeId;
 use upkeep::question::Question;
 
+use crate::Inbox;
+
 /// What the transports of a cluster claim, and what they were given.
 #[derive(Default)]
-pub(crate) struct Programs {
+pub struct Programs {
     /// The members that count as etcd, with their releases.
-    pub(crate) etcd: Mutex<BTreeMap<NodeId, [u16; 3]>>,
-    pub(crate) lacks_etcd_protocol: AtomicBool,
-    pub(crate) standings: Mutex<BTreeMap<NodeId, Standing>>,
-    pub(crate) inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
+    pub etcd: Mutex<BTreeMap<NodeId, [u16; 3]>>,
+    /// The program of each peer that `etcd` does not list.
+    pub others: Option<PeerProgram>,
+    /// Whether the transports deny that they speak etcd's protocol.
+    pub lacks_etcd_protocol: AtomicBool,
+    /// The standing that each member has set last.
+    pub standings: Mutex<BTreeMap<NodeId, Standing>>,
+    /// The inbox of each member.
+    pub inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
     /// The header and the content of the last snapshot that was sent to its end.
-    pub(crate) snapshot: Mutex<Option<(Bytes, Vec<u8>)>>,
+    pub snapshot: Mutex<Option<(Bytes, Vec<u8>)>>,
     /// The last token that was sent with a call.
-    pub(crate) token: Mutex<Option<String>>,
+    pub token: Mutex<Option<String>>,
 }
 
 impl Programs {
     /// The transport of a member.
-    pub(crate) fn transport(
+    pub fn transport(
         self: &Arc<Self>,
         id: NodeId,
         memory: Memory,
@@ -98,7 +104,8 @@ impl Transport for Claiming {
     }
 
     fn program(&self, peer: NodeId) -> Option<PeerProgram> {
-        self.programs.etcd.lock().get(&peer).copied().map(PeerProgram::Etcd)
+        let listed = self.programs.etcd.lock().get(&peer).copied().map(PeerProgram::Etcd);
+        listed.or(self.programs.others.filter(|_| peer != self.id))
     }
 
     fn call_with_token(&self, to: NodeId, ticket: CallTicket, request: Bytes, token: &str) {
