@@ -12,7 +12,7 @@ use rcgen::{
     SerialNumber, date_time_ymd,
 };
 
-use crate::Pair;
+use crate::{Pair, Settings};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -91,6 +91,19 @@ impl Authority {
     #[must_use]
     pub fn certificate(&self) -> String {
         self.issuer.pem()
+    }
+
+    /// Writes the authority's certificate to `ca.pem`, and a new one to the files of its common
+    /// name. Returns settings that trust the first and present the second.
+    ///
+    /// # Panics
+    ///
+    /// When a file cannot be written.
+    pub fn settings(&self, directory: &Path, subject: Subject<'_>) -> Settings {
+        let trusted = directory.join("ca.pem");
+        fs::write(&trusted, self.certificate()).expect("a test's directory is writable");
+        let own = self.certify(subject).write(directory, subject.common_name);
+        Settings { own: Some(own), trusted: Some(trusted), ..Settings::default() }
     }
 
     /// Signs a certificate for servers and clients.

@@ -8,6 +8,7 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::DerefMut;
 use core::sync::atomic::{AtomicUsize, Ordering};
 use core::time::Duration;
 use std::eprintln;
@@ -118,8 +119,8 @@ enum OnCall {
     /// Answers with the request, from another thread.
     #[default]
     Echo,
-    /// Drops the [`Answer`].
-    Drop,
+    /// Answers with the result of this function, or drops the [`Answer`] if there is none.
+    Compute(fn(Bytes) -> Option<Bytes>),
     /// Keeps the [`Answer`] and never gives one.
     Keep(Vec<Box<dyn Answer>>),
 }
@@ -141,6 +142,16 @@ impl Recorder {
             connection_changes: AtomicUsize::new(0),
             peers_down: Mutex::default(),
         })
+    }
+
+    /// Answers later requests with the result of this function, if it has one.
+    pub fn answer_with(&self, compute: fn(Bytes) -> Option<Bytes>) {
+        self.on_call(OnCall::Compute(compute));
+    }
+
+    /// Everything that was received so far. The transport waits until the result is dropped.
+    pub fn received(&self) -> impl DerefMut<Target = Heard> {
+        self.heard()
     }
 
     /// The peers that were reported as down, once for each report.
@@ -206,7 +217,11 @@ impl Sink for Recorder {
     fn call(&self, _: NodeId, request: Bytes, answer: Box<dyn Answer>) {
         match &mut *self.on_call.lock() {
             OnCall::Echo => drop(std::thread::spawn(move || answer.give(request))),
-            OnCall::Drop => drop(answer),
+            OnCall::Compute(compute) => {
+                if let Some(bytes) = compute(request) {
+                    answer.give(bytes);
+                }
+            }
             OnCall::Keep(kept) => kept.push(answer),
         }
     }
@@ -495,7 +510,7 @@ fn calls_are_answered(world: &mut dyn World) {
 
 fn a_call_whose_answer_is_dropped_ends(world: &mut dyn World) {
     let (one, two) = pair(world);
-    two.heard.on_call(OnCall::Drop);
+    two.heard.answer_with(|_| None);
     one.transport.call(TWO, CallTicket(1), Bytes::from_static(b"dropped"));
     one.heard.wait_until("the call ends", |heard| !heard.called.is_empty());
     assert_eq!(one.heard.heard().called, [(CallTicket(1), Err(CallError::NoAnswer))]);

@@ -2,7 +2,6 @@
 //! steps.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{Read, Write, read_to_string};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -50,16 +49,9 @@ struct Security {
 impl Security {
     fn new() -> Self {
         let directory = TempDir::new().expect("a folder can be created");
-        let authority = Authority::new("an authority");
-        let own = authority.certify(Subject::here("member")).write(directory.path(), "member");
-        let trusted = directory.path().join("ca.pem");
-        fs::write(&trusted, authority.certificate()).expect("the file is writable");
-        let settings = tls::Settings {
-            own: Some(own),
-            trusted: Some(trusted),
-            checks_addresses: true,
-            ..tls::Settings::default()
-        };
+        let mut settings =
+            Authority::new("an authority").settings(directory.path(), Subject::here("member"));
+        settings.checks_addresses = true;
         Self { settings, _directory: directory }
     }
 }

@@ -1,4 +1,3 @@
-use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -56,11 +55,8 @@ struct Security {
 impl Security {
     fn new() -> Self {
         let directory = TempDir::new().expect("a folder can be created");
-        let authority = Authority::new("an authority");
-        let trusted = directory.path().join("ca.pem");
-        fs::write(&trusted, authority.certificate()).expect("the file is writable");
-        let own = authority.certify(Subject::here("member")).write(directory.path(), "member");
-        let settings = Settings { own: Some(own), trusted: Some(trusted), ..Settings::default() };
+        let settings =
+            Authority::new("an authority").settings(directory.path(), Subject::here("member"));
         Self { settings, _directory: directory }
     }
 

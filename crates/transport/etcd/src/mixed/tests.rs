@@ -5,17 +5,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::Router;
 use axum::routing::get;
 use bytes::Bytes;
-use harness::{PATIENCE, free_address, until};
+use harness::{free_address, until};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
-use links::{Options, SNAPSHOT_BYTES_PER_SECOND};
+use links::suite::Timeouts;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use transport::memory::{Memory, Network};
+use transport::suite::Recorder;
 use transport::{
-    Answer, CallError, CallTicket, ETCD_SNAPSHOT, Lane, Peer, PeerProgram, Sink, Source, Standing,
+    CallError, CallTicket, ETCD_SNAPSHOT, Lane, Peer, PeerProgram, Sink, Source, Standing,
     Transport, UnreadableSnapshot,
 };
 use units::{ClusterId, NodeId};
@@ -28,60 +29,6 @@ const OWN: NodeId = NodeId(1);
 const PEER: NodeId = NodeId(2);
 const STRANGER: NodeId = NodeId(3);
 
-#[derive(Debug, PartialEq)]
-enum Event {
-    Frame(NodeId, Bytes),
-    Called(Result<Bytes, CallError>),
-    SnapshotSent(bool),
-    Unreachable(NodeId),
-    Down(NodeId),
-}
-
-#[derive(Default)]
-struct Events(Mutex<Vec<Event>>);
-
-impl Events {
-    fn has(&self, event: &Event) -> bool {
-        self.0.lock().contains(event)
-    }
-
-    fn wait_for(&self, event: &Event) {
-        until(&format!("{event:?} arrives"), || self.has(event));
-    }
-}
-
-impl Sink for Events {
-    fn frame(&self, from: NodeId, _: Lane, frame: Bytes) {
-        self.0.lock().push(Event::Frame(from, frame));
-    }
-
-    fn call(&self, _: NodeId, request: Bytes, answer: Box<dyn Answer>) {
-        answer.give(request);
-    }
-
-    fn called(&self, _: CallTicket, result: Result<Bytes, CallError>) {
-        self.0.lock().push(Event::Called(result));
-    }
-
-    fn snapshot(&self, _: NodeId, _: Bytes, _: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
-        Ok(())
-    }
-
-    fn snapshot_sent(&self, _: NodeId, arrived: bool) {
-        self.0.lock().push(Event::SnapshotSent(arrived));
-    }
-
-    fn unreachable(&self, peer: NodeId) {
-        self.0.lock().push(Event::Unreachable(peer));
-    }
-
-    fn removed(&self, _: NodeId) {}
-
-    fn peer_down(&self, peer: NodeId) {
-        self.0.lock().push(Event::Down(peer));
-    }
-}
-
 struct Empty;
 
 impl Source for Empty {
@@ -93,9 +40,9 @@ impl Source for Empty {
 /// A member, and a peer that has a transport in memory and a peer port with exchangeable pages.
 struct Scene {
     own: Mixed,
-    events: Arc<Events>,
+    events: Arc<Recorder>,
     peer: Memory,
-    peer_events: Arc<Events>,
+    peer_events: Arc<Recorder>,
     pages: Arc<Mutex<Router>>,
     connections: Arc<AtomicUsize>,
     network: Network,
@@ -110,7 +57,7 @@ impl Scene {
         let connections = Arc::new(AtomicUsize::new(0));
         let listener = runtime.block_on(TcpListener::bind(&address)).expect("the port is free");
         runtime.spawn(serve(listener, Arc::clone(&pages), Arc::clone(&connections)));
-        let (events, peer_events) = (Arc::new(Events::default()), Arc::new(Events::default()));
+        let (events, peer_events) = (Recorder::new(), Recorder::new());
         let own = mixed(OWN, &network, &runtime, Arc::clone(&events));
         let peer = network.join(CLUSTER, PEER, Arc::clone(&peer_events) as _);
         peer.set_peers(&[Peer { id: OWN, urls: Vec::new() }]);
@@ -125,10 +72,14 @@ impl Scene {
 
     fn exchange_natively(&self, text: &'static str) {
         self.own.send(PEER, Lane::Append, text.into());
-        self.peer_events.wait_for(&Event::Frame(OWN, text.into()));
+        until("it arrives", || has_frame(&self.peer_events, OWN, text));
         self.peer.send(OWN, Lane::Append, text.into());
-        self.events.wait_for(&Event::Frame(PEER, text.into()));
+        until("it arrives", || has_frame(&self.events, PEER, text));
     }
+}
+
+fn has_frame(events: &Recorder, sender: NodeId, text: &str) -> bool {
+    events.received().frames.iter().any(|(from, _, frame)| *from == sender && frame == text)
 }
 
 async fn serve(listener: TcpListener, pages: Arc<Mutex<Router>>, connections: Arc<AtomicUsize>) {
@@ -142,17 +93,9 @@ async fn serve(listener: TcpListener, pages: Arc<Mutex<Router>>, connections: Ar
     }
 }
 
-fn mixed(id: NodeId, network: &Network, runtime: &Runtime, events: Arc<Events>) -> Mixed {
-    let options = Options {
-        cluster: CLUSTER,
-        id,
-        urls: vec![format!("http://{}", free_address())],
-        frame_bytes_max: 1 << 20,
-        call_timeout: PATIENCE,
-        connect_timeout: PATIENCE,
-        snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
-        local_address: None,
-    };
+fn mixed(id: NodeId, network: &Network, runtime: &Runtime, events: Arc<Recorder>) -> Mixed {
+    let options =
+        Timeouts::Endless.options(CLUSTER, id, vec![format!("http://{}", free_address())]);
     Mixed::new(options, &tls::Settings::default(), runtime.handle().clone(), events, |sink| {
         Arc::new(network.join(CLUSTER, id, sink))
     })
@@ -182,7 +125,7 @@ fn etcd_pages() -> Router {
 }
 
 fn etcdd_pages(standing: Standing, runtime: &Runtime) -> Router {
-    let peer = Arc::new(mixed(PEER, &Network::default(), runtime, Arc::default()));
+    let peer = Arc::new(mixed(PEER, &Network::default(), runtime, Recorder::new()));
     peer.set_standing(standing);
     // This route keeps the transport alive for as long as its pages are served.
     let (router, keep) = (peer.router(), move || ready(peer.speaks_etcd().to_string()));
@@ -208,7 +151,7 @@ fn reopening_interrupts_no_connection_and_closing_ends_the_probes() {
     assert!(scene.own.settings.lock().probes.is_empty());
     assert_eq!(scene.own.program(PEER), None);
     scene.exchange_natively("closed");
-    assert!(!scene.events.has(&Event::Unreachable(PEER)));
+    assert!(!scene.events.received().unreachable.contains(&PEER));
 }
 
 #[test]
@@ -217,17 +160,17 @@ fn the_route_follows_the_program_of_the_peer() {
     scene.wait_for_program(PeerProgram::Etcd([3, 5, 33]));
     assert_eq!(scene.own.transports.routes.etcd_peers(), [PEER]);
     scene.own.send_snapshot(PEER, "native".into(), Box::new(Empty));
-    assert!(scene.events.has(&Event::SnapshotSent(false)));
+    assert!(scene.events.received().sent.contains(&(PEER, false)));
 
     *scene.pages.lock() = etcdd_pages(open(), &scene.runtime);
     scene.wait_for_program(PeerProgram::Etcdd(open()));
     assert!(scene.own.transports.routes.etcd_peers().is_empty());
     scene.exchange_natively("replaced");
-    scene.events.0.lock().clear();
+    scene.events.received().sent.clear();
     scene.own.send_snapshot(PEER, ETCD_SNAPSHOT.into(), Box::new(Empty));
-    assert!(scene.events.has(&Event::SnapshotSent(false)));
+    assert!(scene.events.received().sent.contains(&(PEER, false)));
     scene.own.send_snapshot(PEER, "native".into(), Box::new(Empty));
-    scene.events.wait_for(&Event::SnapshotSent(true));
+    until("it arrives", || scene.events.received().sent.contains(&(PEER, true)));
 }
 
 #[test]
@@ -254,17 +197,19 @@ fn an_unsuitable_peer_is_cut_off_and_a_stranger_is_not() {
         scene.wait_for_program(program);
         assert_eq!(scene.own.connected(PEER), None);
         scene.own.send(PEER, Lane::Append, "entries".into());
-        assert!(scene.events.has(&Event::Unreachable(PEER)));
+        assert!(scene.events.received().unreachable.contains(&PEER));
         scene.own.call(PEER, CallTicket(1), "question".into());
-        assert!(scene.events.has(&Event::Called(Err(CallError::Unreachable))));
+        assert!(
+            scene.events.received().called.contains(&(CallTicket(1), Err(CallError::Unreachable)))
+        );
 
         // One thread delivers both frames, in this order.
         scene.peer.send(OWN, Lane::Append, "entries".into());
-        let stranger = scene.network.join(CLUSTER, STRANGER, Arc::new(Events::default()));
+        let stranger = scene.network.join(CLUSTER, STRANGER, Recorder::new());
         stranger.set_peers(&[Peer { id: OWN, urls: Vec::new() }]);
         stranger.send(OWN, Lane::Append, "entries".into());
-        scene.events.wait_for(&Event::Frame(STRANGER, "entries".into()));
-        assert!(!scene.events.has(&Event::Frame(PEER, "entries".into())));
+        until("it arrives", || has_frame(&scene.events, STRANGER, "entries"));
+        assert!(!has_frame(&scene.events, PEER, "entries"));
     }
 }
 
@@ -272,7 +217,7 @@ fn an_unsuitable_peer_is_cut_off_and_a_stranger_is_not() {
 fn only_a_peer_that_used_the_native_transport_is_reported_as_down() {
     let is_reported = |scene: &Scene| {
         scene.network.report_down(PEER, OWN);
-        scene.events.has(&Event::Down(PEER))
+        scene.events.peers_down().contains(&PEER)
     };
     assert!(is_reported(&Scene::new(finished(), |_| etcd_pages())));
 

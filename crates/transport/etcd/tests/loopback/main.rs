@@ -4,7 +4,7 @@ mod members;
 
 use std::net::TcpListener;
 use std::time::Duration;
-use std::{fs, vec};
+use std::vec;
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -25,18 +25,14 @@ use transport_etcd::{ExpectedCluster, ProbeError, Prober};
 use units::{ClusterId, NodeId};
 use upkeep::question::{Answer, Question};
 
-use self::members::{Event, Member, open, serve_pages, version_page};
+use self::members::{Member, open, serve_pages, version_page};
 
 fn runtime() -> Runtime {
     Runtime::new().expect("threads can be started")
 }
 
 fn secured(folder: &TempDir) -> Settings {
-    let authority = Authority::new("an authority");
-    let own = authority.certify(Subject::here("member")).write(folder.path(), "member");
-    let trusted = folder.path().join("ca.pem");
-    fs::write(&trusted, authority.certificate()).expect("the file is writable");
-    Settings { own: Some(own), trusted: Some(trusted), ..Settings::default() }
+    Authority::new("an authority").settings(folder.path(), Subject::here("member"))
 }
 
 /// The members 1 and 2 of an open cluster. They know each other, and open no streams.
@@ -64,7 +60,7 @@ fn carry(from: &Member, to: &Member, lane: Lane, kind: MessageType) {
     let frame = frame(kind, from.peer.id.0, to.peer.id.0);
     until("the frame arrives", || {
         from.etcd.send(to.peer.id, lane, frame.clone());
-        to.events.has(&Event::Frame(from.peer.id, lane, frame.clone()))
+        to.events.received().frames.contains(&(from.peer.id, lane, frame.clone()))
     });
 }
 
@@ -103,13 +99,15 @@ fn messages_questions_and_snapshots_arrive_with_and_without_tls() {
             (4, Question::Level(()), Err(CallError::NoAnswer)),
         ] {
             one.etcd.call(NodeId(2), CallTicket(ticket), question.into_wire());
-            one.events.wait_for(&Event::Called(CallTicket(ticket), result));
+            let called = (CallTicket(ticket), result);
+            until("the call ends", || one.events.received().called.contains(&called));
         }
 
         let chunks = vec![Ok(Bytes::from(vec![7; 3 << 20])), Ok(Bytes::from_static(b"\x07"))];
         one.etcd.send_snapshot(NodeId(2), snapshot_header(), Box::new(Chunks(chunks.into_iter())));
-        one.events.wait_for(&Event::SnapshotSent(true));
-        assert!(two.events.has(&Event::Snapshot(snapshot_header(), Some(vec![7; (3 << 20) + 1]))));
+        until("the snapshot ends", || one.events.received().sent.contains(&(NodeId(2), true)));
+        let whole = (NodeId(1), snapshot_header(), Ok(vec![7; (3 << 20) + 1].into()));
+        assert!(two.events.received().snapshots.contains(&whole));
     }
 }
 
@@ -144,7 +142,7 @@ fn a_stranger_is_answered_at_the_urls_that_it_sends() {
     let forwarded = message(MessageType::MsgReadIndex, 3, 1);
     assert_eq!(one.status_of("POST /raft", &headers(2), &forwarded), 204);
     let read = frame(MessageType::MsgReadIndex, 3, 1);
-    assert!(one.events.has(&Event::Frame(NodeId(3), Lane::Heartbeat, read)));
+    assert!(one.events.received().frames.contains(&(NodeId(3), Lane::Heartbeat, read)));
 }
 
 #[test]
@@ -152,10 +150,10 @@ fn a_snapshot_whose_source_fails_does_not_arrive() {
     let runtime = runtime();
     let [one, two] = pair(&runtime, &Settings::default());
     let content = vec![7; 1 << 20];
-    let chunks = vec![Ok(content.clone().into()), Err(UnreadableSnapshot("damaged".to_owned()))];
+    let chunks = vec![Ok(content.into()), Err(UnreadableSnapshot("damaged".to_owned()))];
     one.etcd.send_snapshot(NodeId(2), snapshot_header(), Box::new(Chunks(chunks.into_iter())));
-    one.events.wait_for(&Event::SnapshotSent(false));
-    assert!(!two.events.has(&Event::Snapshot(snapshot_header(), Some(content))));
+    until("the snapshot ends", || one.events.received().sent.contains(&(NodeId(2), false)));
+    assert!(two.events.received().snapshots.iter().all(|(.., content)| content.is_err()));
 }
 
 #[test]
@@ -208,8 +206,8 @@ fn only_a_removal_is_reported_as_one() {
         one.etcd.send(NodeId(to), Lane::Heartbeat, frame(MessageType::MsgHeartbeat, 1, to));
         until("it fails", || one.etcd.traffic(NodeId(to)).unwrap().send_failures > 0);
     }
-    assert!(one.events.has(&Event::Removed(NodeId(2))));
-    assert!(!one.events.has(&Event::Removed(NodeId(3))));
+    assert!(one.events.received().removed.contains(&NodeId(2)));
+    assert!(!one.events.received().removed.contains(&NodeId(3)));
 }
 
 #[test]

@@ -7,87 +7,24 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::get;
 use bytes::Bytes;
-use harness::{PATIENCE, until};
+use harness::PATIENCE;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use links::suite::Timeouts;
-use parking_lot::Mutex;
 use tls::{Acceptor, Settings};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
-use transport::{
-    Answer, CallError, CallTicket, Lane, Peer, Sink, Source, Standing, UnreadableSnapshot,
-};
+use transport::suite::Recorder;
+use transport::{Peer, Standing};
 use transport_etcd::Etcd;
 use units::{ClusterId, NodeId};
 use upkeep::question::{self, Question};
 
-#[derive(Debug, PartialEq)]
-pub(crate) enum Event {
-    Frame(NodeId, Lane, Bytes),
-    Called(CallTicket, Result<Bytes, CallError>),
-    /// The header, and the content if it arrived whole.
-    Snapshot(Bytes, Option<Vec<u8>>),
-    SnapshotSent(bool),
-    Removed(NodeId),
-}
-
-#[derive(Default)]
-pub(crate) struct Events(Mutex<Vec<Event>>);
-
-impl Events {
-    pub(crate) fn has(&self, event: &Event) -> bool {
-        self.0.lock().contains(event)
-    }
-
-    pub(crate) fn wait_for(&self, event: &Event) {
-        until("the event arrives", || self.has(event));
-    }
-}
-
-impl Sink for Events {
-    fn frame(&self, from: NodeId, lane: Lane, frame: Bytes) {
-        self.0.lock().push(Event::Frame(from, lane, frame));
-    }
-
-    /// Renews each lease for as many seconds as its id says.
-    fn call(&self, _: NodeId, request: Bytes, answer: Box<dyn Answer>) {
-        if let Some(Question::KeepAlive(id)) = Question::from_wire(&request) {
-            answer.give(question::Answer::Renewed(id).into_wire());
-        }
-    }
-
-    fn called(&self, ticket: CallTicket, result: Result<Bytes, CallError>) {
-        self.0.lock().push(Event::Called(ticket, result));
-    }
-
-    fn snapshot(
-        &self,
-        _: NodeId,
-        header: Bytes,
-        source: &mut dyn Source,
-    ) -> Result<(), UnreadableSnapshot> {
-        let mut content = Vec::new();
-        let ended = loop {
-            match source.next() {
-                Ok(Some(chunk)) => content.extend_from_slice(&chunk),
-                ended => break ended.map(|_| ()),
-            }
-        };
-        self.0.lock().push(Event::Snapshot(header, ended.is_ok().then_some(content)));
-        ended
-    }
-
-    fn snapshot_sent(&self, _: NodeId, arrived: bool) {
-        self.0.lock().push(Event::SnapshotSent(arrived));
-    }
-
-    fn unreachable(&self, _: NodeId) {}
-
-    fn removed(&self, by: NodeId) {
-        self.0.lock().push(Event::Removed(by));
-    }
+/// Renews each lease for as many seconds as its id says.
+fn renew(request: Bytes) -> Option<Bytes> {
+    let Question::KeepAlive(id) = Question::from_wire(&request)? else { return None };
+    Some(question::Answer::Renewed(id).into_wire())
 }
 
 pub(crate) fn open() -> Standing {
@@ -98,7 +35,7 @@ pub(crate) fn open() -> Standing {
 
 pub(crate) struct Member {
     pub(crate) etcd: Etcd,
-    pub(crate) events: Arc<Events>,
+    pub(crate) events: Arc<Recorder>,
     pub(crate) peer: Peer,
     address: SocketAddr,
 }
@@ -111,7 +48,8 @@ impl Member {
         let (listener, address) = listen(runtime);
         let peer = Peer { id: NodeId(id), urls: vec![format!("{scheme}://{address}")] };
         let options = Timeouts::Endless.options(ClusterId(0xc1), peer.id, peer.urls.clone());
-        let events = Arc::new(Events::default());
+        let events = Recorder::new();
+        events.answer_with(renew);
         let etcd = Etcd::new(options, security, runtime.handle().clone(), Arc::clone(&events) as _);
         runtime.spawn(serve(listener, acceptor, etcd.router().merge(version_page())));
         Self { etcd, events, peer, address }

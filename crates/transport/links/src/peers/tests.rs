@@ -1,4 +1,4 @@
-use transport::{Answer, UnreadableSnapshot};
+use transport::suite::Recorder;
 use units::ClusterId;
 
 use super::*;
@@ -8,29 +8,11 @@ const CLUSTER: ClusterId = ClusterId(1);
 const OWN: NodeId = NodeId(1_000);
 const LATE: NodeId = NodeId(1_001);
 
-/// Makes no connection, and ignores what it is told.
+/// Makes no connection.
 struct Idle;
 
 impl Dialer for Idle {
     type Kept = ();
-}
-
-impl Sink for Idle {
-    fn frame(&self, _: NodeId, _: Lane, _: Bytes) {}
-
-    fn call(&self, _: NodeId, _: Bytes, _: Box<dyn Answer>) {}
-
-    fn called(&self, _: CallTicket, _: Result<Bytes, CallError>) {}
-
-    fn snapshot(&self, _: NodeId, _: Bytes, _: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
-        Ok(())
-    }
-
-    fn snapshot_sent(&self, _: NodeId, _: bool) {}
-
-    fn unreachable(&self, _: NodeId) {}
-
-    fn removed(&self, _: NodeId) {}
 }
 
 fn caller(from: NodeId) -> Introduction {
@@ -49,7 +31,7 @@ fn full(connect_timeout: Duration) -> (Peers<Idle>, Vec<NodeId>) {
         snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
         local_address: None,
     };
-    let (runtime, sink, meters) = (Handle::current(), Arc::new(Idle), Meters::default());
+    let (runtime, sink, meters) = (Handle::current(), Recorder::new(), Meters::default());
     let peers = Peers::new(LocalMember { options, dialer: Idle, runtime, sink, meters }, |_| {});
     let strangers: Vec<NodeId> = (1..=STRANGERS_MAX as u64).map(NodeId).collect();
     for id in &strangers {

@@ -1,8 +1,8 @@
 //! Members at loopback addresses.
 
+use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::{fs, io};
 
 use links::suite::{Timeouts, Waiting};
 use tempfile::TempDir;
@@ -35,15 +35,8 @@ impl Security {
     /// A certificate that an authority has signed. Every member must present one.
     pub(crate) fn certified(authority: &Authority, subject: Subject<'_>) -> Self {
         let directory = TempDir::new().expect("a folder can be created");
-        let own = authority.certify(subject).write(directory.path(), "member");
-        let trusted = directory.path().join("ca.pem");
-        fs::write(&trusted, authority.certificate()).expect("the file is writable");
-        let settings = tls::Settings {
-            own: Some(own),
-            trusted: Some(trusted),
-            checks_addresses: true,
-            ..tls::Settings::default()
-        };
+        let mut settings = authority.settings(directory.path(), subject);
+        settings.checks_addresses = true;
         Self { settings, _directory: directory }
     }
 }

@@ -1,6 +1,5 @@
 //! Tests of connections with TLS.
 
-use std::fs;
 use std::net::SocketAddr;
 
 use axum::Router;
@@ -33,11 +32,8 @@ struct World {
 /// Serves a short answer, a large one, and the name in the client's certificate.
 async fn serving(workers: Workers, url: impl FnOnce(&TempDir) -> String) -> World {
     let directory = TempDir::new().expect("a folder can be created");
-    let authority = Authority::new("an authority");
-    let trusted = directory.path().join("ca.pem");
-    fs::write(&trusted, authority.certificate()).expect("the file is writable");
-    let own = authority.certify(Subject::here("client")).write(directory.path(), "client");
-    let settings = Settings { own: Some(own), trusted: Some(trusted), ..Settings::default() };
+    let settings =
+        Authority::new("an authority").settings(directory.path(), Subject::here("client"));
     let acceptor = Acceptor::new(&settings, &[b"h2", b"http/1.1"]);
     let connector = Connector::new(&settings, &[b"http/1.1"]);
     let bound = listening_at(&url(&directory)).await.expect("it is free");
