@@ -46,8 +46,11 @@ const PURE: &[Pure] = &[
     pure("crates/core/scheduler", &[]),
     // `serde_json`: etcd stores its members as JSON, in the log and in the engine. `base64`:
     // commands contain the hashes of passwords in this form. `bcrypt`: etcd 3.4 logs passwords
-    // as plain text; the salt of their hashes follows from the entry.
-    pure("crates/core/state", &["base64", "bcrypt", "bytes", "prost", "serde", "serde_json"]),
+    // as plain text; the salt of their hashes follows from the entry. `jiff`: the calendar.
+    pure(
+        "crates/core/state",
+        &["base64", "bcrypt", "bytes", "jiff", "prost", "serde", "serde_json"],
+    ),
     pure("crates/transport/contract", &["bytes", "parking_lot"]),
     pure("crates/core/units", &["bytes"]),
     // `tracing`: log lines, on which nothing depends. `crc32c`: the digest of a repair.
@@ -74,9 +77,11 @@ fn check_source(source: &Source) -> Vec<Complaint> {
         let what = "must contain #![no_std], because the crate is deterministic";
         complaints.push(Complaint::new(&source.path, what));
     }
-    for line in source.find(&["std"]) {
+    // The other names are the ways of `jiff` to the clock and to the machine's time zone.
+    let paths: [&[&str]; 4] = [&["std"], &["Timestamp", "::", "now"], &["Zoned"], &["TimeZone"]];
+    for line in paths.into_iter().flat_map(|path| source.find(path)) {
         if !source.is_test(line) {
-            let what = "must not use std, because the crate is deterministic";
+            let what = "must not use std or a clock, because the crate is deterministic";
             complaints.push(Complaint::at(source, line, what));
         }
     }
@@ -135,6 +140,7 @@ mod tests {
         assert_eq!(complaints("fn a() { ::std::process::exit(1) }"), 1);
         assert_eq!(complaints("fn a() { b!(std::process::exit(1)) }"), 1);
         assert_eq!(complaints("extern crate std;"), 1);
+        assert_eq!(complaints("fn a() { Timestamp::now(); }"), 1);
         assert_eq!(complaints("use alloc::vec::Vec; // std::vec"), 0);
         assert_eq!(complaints("#[cfg(feature = \"suite\")]\nextern crate std;"), 0);
         assert_eq!(complaints("#[cfg(test)]\nmod tests { use std::fs; }"), 0);

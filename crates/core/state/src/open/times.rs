@@ -1,9 +1,12 @@
-//! Times in the JSON of etcd's v2 store, as in RFC 3339. Libraries for this can read the clock, so
-//! a deterministic crate cannot use them.
+//! Times in the JSON of etcd's v2 store, as in RFC 3339.
 
 use alloc::format;
 use alloc::string::String;
 
+use jiff::Timestamp;
+use jiff::civil::Date;
+
+const EPOCH: Date = Date::constant(1970, 1, 1);
 const SECOND_NS: i64 = 1_000_000_000;
 const DAY_S: i64 = 86_400;
 
@@ -15,18 +18,12 @@ pub(super) fn write_expiry(expiry_ns: i64) -> String {
     if expiry_ns <= 0 {
         return NEVER.into();
     }
-    let (seconds, fraction) = (expiry_ns / SECOND_NS, expiry_ns % SECOND_NS);
-    let (days, seconds) = (seconds / DAY_S, seconds % DAY_S);
-    // The estimate is at most one year too late, because the number ends in the year 2262.
-    let estimate = 1970 + days / 365;
-    let year = estimate - i64::from(first_day(estimate, 1) > days);
-    let month = (2..=12).rev().find(|month| first_day(year, *month) <= days).unwrap_or(1);
-    let day = days - first_day(year, month) + 1;
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{fraction:09}Z")
+    let time = Timestamp::from_nanosecond(expiry_ns.into()).expect("64 bits end in the year 2262");
+    format!("{time:.9}")
 }
 
-/// Parses the expiry of a node. etcd writes it in the time zone of its machine.
+/// Parses the expiry of a node. etcd writes it in the time zone of its machine. All
+/// releases must accept the same texts, so this does not use the parser of `jiff`.
 pub(super) fn read_expiry(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T')?;
     let (time, zone) = time.split_at(time.find(['Z', '+', '-'])?);
@@ -40,24 +37,14 @@ pub(super) fn read_expiry(text: &str) -> Option<i64> {
             (hours * 3600 + minutes * 60) * if sign == "-" { -1 } else { 1 }
         }
     };
-    if !(1..=12).contains(&month) {
-        return None;
-    }
     let fraction_ns = format!("{fraction:0<9.9}").parse::<u32>().ok()?;
-    let days = first_day(year, month) + day - 1;
-    let seconds = days * DAY_S + hour * 3600 + minute * 60 + second - offset_s;
+    // The last year of `Date` is as far beyond the range of the result as any later one.
+    let year = i16::try_from(year.min(Date::MAX.year().into())).ok()?;
+    let month_s = Date::new(year, month.try_into().ok()?, 1).ok()?.duration_since(EPOCH).as_secs();
+    let seconds = month_s + (day - 1) * DAY_S + hour * 3600 + minute * 60 + second - offset_s;
     let time_ns = i128::from(seconds) * i128::from(SECOND_NS) + i128::from(fraction_ns);
     // The number cannot hold the year of `NEVER`.
     Some(i64::try_from(time_ns).map_or(0, |time_ns| time_ns.max(1)))
-}
-
-/// The days from the beginning of 1970 to the beginning of a month.
-fn first_day(year: i64, month: i64) -> i64 {
-    /// The days from March of the year 0 to January 1970.
-    const EPOCH: i64 = 719_468;
-    // If a year begins in March, its leap day comes last, and the lengths repeat every 153 days.
-    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
-    year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 - EPOCH
 }
 
 fn numbers<const COUNT: usize>(text: &str, separator: char) -> Option<[i64; COUNT]> {
