@@ -1,7 +1,30 @@
-//! Asks all members of a cluster at once, and finds out which one has given each answer.
+//! What `doctor` and `migrate` ask the members of a cluster, and what the answers mean.
 
+use client::{Client, Error, Reason};
 use futures_util::future::join_all;
 use proto::etcdserverpb::{MemberListResponse, StatusResponse};
+
+/// How a cluster is asked whether authentication is enabled.
+pub(crate) enum AuthProbe {
+    /// `AuthStatus`. etcd sends it through its log, where it stops some releases of 3.4.
+    Status,
+    /// A login without a name. It fails before it is proposed.
+    Login,
+}
+
+impl AuthProbe {
+    pub(crate) async fn ask(self, client: &Client) -> Result<bool, Error> {
+        let answer = match self {
+            Self::Status => client.auth_status().await.map(|status| status.enabled),
+            Self::Login => client.authenticate("", "").await.map(|_| true),
+        };
+        answer.or_else(|error| match error.reason() {
+            Reason::AuthNotEnabled => Ok(false),
+            Reason::AuthFailed | Reason::PermissionDenied | Reason::UserEmpty => Ok(true),
+            _ => Err(error),
+        })
+    }
+}
 
 /// Asks each client URL of the members and each of the client's `own` endpoints once. Those come
 /// last, because a proxy can stand for several members. Returns the endpoints with their answers.
@@ -25,4 +48,9 @@ pub(crate) async fn ask_all<F: Future>(
 /// Whether a status comes from this member of this cluster. An endpoint can lead to another one.
 pub(crate) fn is_from(status: &StatusResponse, cluster_id: u64, member_id: u64) -> bool {
     status.header.is_some_and(|one| (one.cluster_id, one.member_id) == (cluster_id, member_id))
+}
+
+/// The error of a status with which a member says that it is out of service.
+pub(crate) fn out_of_service(errors: &[String]) -> Option<&String> {
+    errors.iter().find(|error| error.starts_with(proto::OUT_OF_SERVICE))
 }

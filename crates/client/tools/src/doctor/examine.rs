@@ -19,6 +19,7 @@ use super::survey::{Implementation, Member, MemberId, MemberState, Survey, surve
 use super::{keyspace, rules};
 use crate::page;
 use crate::shell::addressed;
+use crate::survey::AuthProbe;
 
 /// The default port of `https`.
 const HTTPS_PORT: u16 = 443;
@@ -197,18 +198,9 @@ async fn hash(client: &Client, asked: i64) -> Result<Hashed, String> {
 
 async fn has_auth(survey: &Survey, within: Duration) -> Result<bool, String> {
     let (member, client) = voter(survey).ok_or("no voter answers")?;
-    let client = client.with_timeout(Some(within));
-    // etcd sends `AuthStatus` through its log. A login without a name fails before it is proposed.
-    let answer = if member.program == Some(Implementation::Etcdd) {
-        client.auth_status().await.map(|status| status.enabled)
-    } else {
-        client.authenticate("", "").await.map(|_| true)
-    };
-    answer.or_else(|error| match error.reason() {
-        Reason::AuthNotEnabled => Ok(false),
-        Reason::AuthFailed | Reason::PermissionDenied | Reason::UserEmpty => Ok(true),
-        _ => Err(in_words(&error)),
-    })
+    let is_etcdd = member.program == Some(Implementation::Etcdd);
+    let probe = if is_etcdd { AuthProbe::Status } else { AuthProbe::Login };
+    probe.ask(&client.with_timeout(Some(within))).await.map_err(|error| in_words(&error))
 }
 
 async fn open_for(survey: &Survey, within: Duration) -> Result<Option<String>, String> {

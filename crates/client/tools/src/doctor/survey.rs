@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 
 use super::access::{Access, Contact, Miss, Sample, now_ms};
 use super::metrics::{Counters, Metrics};
-use crate::survey::{ask_all, is_from};
+use crate::survey::{ask_all, is_from, out_of_service};
 
 /// The members of a cluster at one time.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -288,7 +288,7 @@ impl Member {
 
     /// Its own words, if it is out of service.
     pub(super) fn out_of_service(&self) -> Option<&String> {
-        self.status.as_ref()?.errors.iter().find(|error| error.starts_with(proto::OUT_OF_SERVICE))
+        out_of_service(&self.status.as_ref()?.errors)
     }
 
     fn listed(listed: etcdserverpb::Member) -> Self {

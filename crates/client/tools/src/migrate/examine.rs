@@ -12,6 +12,7 @@ use super::progress::Progress;
 use super::survey::{MigrateError, MigrateOptions, Program, Survey, Surveyed};
 use crate::page;
 use crate::shell::addressed;
+use crate::survey::AuthProbe;
 
 /// Examines a running cluster, and says what to mend before its members are replaced. Some of them
 /// may run etcdd already.
@@ -27,7 +28,7 @@ pub async fn check(
     survey.find_etcdd().await?;
     let members = join_all(survey.members.iter().map(|member| examine(member, options))).await;
     let in_words = |error: Error| error.to_string();
-    let has_auth = has_auth(client, &survey).await.map_err(in_words);
+    let has_auth = auth_probe(&survey).ask(client).await.map_err(in_words);
     // With authentication, etcd 3.4 is a problem anyway.
     let has_users_of_3_4 =
         if has_auth == Ok(false) { has_users_of_3_4(client, &survey).await } else { Ok(false) };
@@ -97,22 +98,11 @@ fn depth(node: &Value) -> usize {
     node["nodes"].as_array().into_iter().flatten().map(|below| 1 + depth(below)).max().unwrap_or(0)
 }
 
-async fn has_auth(client: &Client, survey: &Survey) -> Result<bool, Error> {
+fn auth_probe(survey: &Survey) -> AuthProbe {
     let knows_status = |member: &Surveyed| {
         member.program == Program::Etcdd || member.program.release() >= Some([3, 5, 0])
     };
-    // etcd sends `AuthStatus` through its log, where it stops some releases of 3.4. A login without
-    // a name fails before it is proposed.
-    let answer = if survey.members.iter().all(knows_status) {
-        client.auth_status().await.map(|status| status.enabled)
-    } else {
-        client.authenticate("", "").await.map(|_| true)
-    };
-    answer.or_else(|error| match error.reason() {
-        Reason::AuthNotEnabled => Ok(false),
-        Reason::AuthFailed | Reason::PermissionDenied | Reason::UserEmpty => Ok(true),
-        _ => Err(error),
-    })
+    if survey.members.iter().all(knows_status) { AuthProbe::Status } else { AuthProbe::Login }
 }
 
 async fn has_users_of_3_4(client: &Client, survey: &Survey) -> Result<bool, Error> {

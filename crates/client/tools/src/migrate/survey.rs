@@ -4,12 +4,11 @@ use std::fmt;
 use std::time::Duration;
 
 use client::{Client, Code, Consistency, Error, Reason};
-use proto::OUT_OF_SERVICE;
 use proto::etcdserverpb::{Member, MemberListResponse, StatusResponse};
 use proto::migratepb::{self, MemberProgram};
 
 use crate::shell::endpoints_flag;
-use crate::survey::{ask_all, is_from};
+use crate::survey::{ask_all, is_from, out_of_service};
 
 /// Enough for a member to hash 8 GiB.
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -212,7 +211,7 @@ impl Survey {
 
 /// Whether the member says that its data is wrong.
 pub(super) fn is_out_of_service(contact: &Contact) -> bool {
-    contact.status.errors.iter().any(|error| error.starts_with(OUT_OF_SERVICE))
+    out_of_service(&contact.status.errors).is_some()
 }
 
 /// A member in a sentence.
@@ -228,7 +227,7 @@ async fn list_members(client: &Client) -> Result<MemberListResponse, MigrateErro
     // A member that is out of service refuses each attempt.
     if matches!(listed, Err(Error::Deadline { last: Some(_) } | Error::Refused { .. }))
         && let Ok(status) = client.status().await
-        && let Some(notice) = status.errors.iter().find(|error| error.starts_with(OUT_OF_SERVICE))
+        && let Some(notice) = out_of_service(&status.errors)
     {
         return Err(MigrateError::OutOfService(notice.replace(char::is_control, " ")));
     }
