@@ -76,164 +76,117 @@ pub(super) fn compiled_in() -> Choices<dyn EnginePart> {
         KIND,
         [
             #[cfg(feature = "backend-lsm")]
-            ("lsm", Arc::new(lsm::Lsm)),
+            ("lsm", Arc::new(on_disk::LSM)),
             #[cfg(feature = "backend-fjall")]
-            ("fjall", Arc::new(fjall::Fjall)),
+            ("fjall", Arc::new(on_disk::FJALL)),
             #[cfg(feature = "backend-redb")]
-            ("redb", Arc::new(redb::Redb)),
+            ("redb", Arc::new(on_disk::REDB)),
             #[cfg(feature = "backend-rocksdb")]
-            ("rocksdb", Arc::new(rocksdb::Rocksdb)),
+            ("rocksdb", Arc::new(on_disk::ROCKSDB)),
             #[cfg(feature = "backend-sled")]
-            ("sled", Arc::new(sled::Sled)),
+            ("sled", Arc::new(on_disk::SLED)),
             #[cfg(feature = "backend-memory")]
             ("memory", Arc::new(memory::Memory)),
         ],
     )
 }
 
-#[cfg(feature = "backend-lsm")]
-mod lsm {
-    use backend_lsm::{LsmBackend, Options};
-
+#[cfg(any(
+    feature = "backend-lsm",
+    feature = "backend-fjall",
+    feature = "backend-redb",
+    feature = "backend-rocksdb",
+    feature = "backend-sled"
+))]
+mod on_disk {
     use super::{Arc, Backend, EnginePart, Fault, Path};
 
-    pub(super) struct Lsm;
+    /// The most bytes of an engine's cache, and of all its memtables.
+    type Sizes = (usize, usize);
+    type Opened = Result<Arc<dyn Backend>, Fault>;
 
-    impl EnginePart for Lsm {
-        fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
-            Ok(Arc::new(LsmBackend::open(directory, Options::USUAL)?))
+    /// An engine with these limits uses its usual options.
+    const UNLIMITED: Sizes = (usize::MAX, usize::MAX);
+
+    pub(super) struct OnDisk {
+        for_tools: Sizes,
+        open: fn(&Path, Sizes) -> Opened,
+    }
+
+    impl EnginePart for OnDisk {
+        fn open(&self, directory: &Path) -> Opened {
+            (self.open)(directory, UNLIMITED)
         }
 
-        fn open_within(
-            &self,
-            directory: &Path,
-            cache_bytes: usize,
-            memtables_bytes: usize,
-        ) -> Result<Arc<dyn Backend>, Fault> {
-            let mut options = Options::USUAL;
+        fn open_within(&self, directory: &Path, cache: usize, memtables: usize) -> Opened {
+            (self.open)(directory, (cache, memtables))
+        }
+
+        fn open_for_tools(&self, directory: &Path) -> Opened {
+            (self.open)(directory, self.for_tools)
+        }
+    }
+
+    #[cfg(feature = "backend-lsm")]
+    pub(super) const LSM: OnDisk = OnDisk {
+        for_tools: (8 << 20, 32 << 20),
+        open: |directory, (cache_bytes, memtables_bytes)| {
+            let mut options = backend_lsm::Options::USUAL;
             options.cache_bytes = options.cache_bytes.min(cache_bytes as u64);
             // Up to eight memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes as u64 / 8);
-            Ok(Arc::new(LsmBackend::open(directory, options)?))
-        }
+            Ok(Arc::new(backend_lsm::LsmBackend::open(directory, options)?))
+        },
+    };
 
-        fn open_for_tools(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
-            let options = Options { cache_bytes: 8 << 20, memtable_bytes: 4 << 20 };
-            Ok(Arc::new(LsmBackend::open(directory, options)?))
-        }
-    }
-}
-
-#[cfg(feature = "backend-fjall")]
-mod fjall {
-    use backend_fjall::{FjallBackend, Options};
-
-    use super::{Arc, Backend, EnginePart, Fault, Path};
-
-    pub(super) struct Fjall;
-
-    impl EnginePart for Fjall {
-        fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
-            Ok(Arc::new(FjallBackend::open(directory, Options::USUAL)?))
-        }
-
-        fn open_within(
-            &self,
-            directory: &Path,
-            cache_bytes: usize,
-            memtables_bytes: usize,
-        ) -> Result<Arc<dyn Backend>, Fault> {
-            let mut options = Options::USUAL;
+    #[cfg(feature = "backend-fjall")]
+    pub(super) const FJALL: OnDisk = OnDisk {
+        for_tools: UNLIMITED,
+        open: |directory, (cache_bytes, memtables_bytes)| {
+            let mut options = backend_fjall::Options::USUAL;
             options.cache_bytes = options.cache_bytes.min(cache_bytes as u64);
             // Up to four memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes as u64 / 4);
-            Ok(Arc::new(FjallBackend::open(directory, options)?))
-        }
-    }
-}
+            Ok(Arc::new(backend_fjall::FjallBackend::open(directory, options)?))
+        },
+    };
 
-#[cfg(feature = "backend-redb")]
-mod redb {
-    use backend_redb::{Options, RedbBackend};
-
-    use super::{Arc, Backend, EnginePart, Fault, Path};
-
-    pub(super) struct Redb;
-
-    impl EnginePart for Redb {
-        fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
-            Ok(Arc::new(RedbBackend::open(directory, Options::USUAL)?))
-        }
-
-        fn open_within(
-            &self,
-            directory: &Path,
-            cache_bytes: usize,
-            memtables_bytes: usize,
-        ) -> Result<Arc<dyn Backend>, Fault> {
+    #[cfg(feature = "backend-redb")]
+    pub(super) const REDB: OnDisk = OnDisk {
+        for_tools: UNLIMITED,
+        open: |directory, (cache_bytes, memtables_bytes)| {
+            let mut options = backend_redb::Options::USUAL;
             // This engine keeps unwritten pages in its cache.
-            let cache_bytes = Options::USUAL.cache_bytes.min(cache_bytes + memtables_bytes);
-            let options = Options { cache_bytes };
-            Ok(Arc::new(RedbBackend::open(directory, options)?))
-        }
-    }
-}
+            options.cache_bytes =
+                options.cache_bytes.min(cache_bytes.saturating_add(memtables_bytes));
+            Ok(Arc::new(backend_redb::RedbBackend::open(directory, options)?))
+        },
+    };
 
-#[cfg(feature = "backend-rocksdb")]
-mod rocksdb {
-    use backend_rocksdb::{Options, RocksdbBackend};
-
-    use super::{Arc, Backend, EnginePart, Fault, Path};
-
-    pub(super) struct Rocksdb;
-
-    impl EnginePart for Rocksdb {
-        fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
-            Ok(Arc::new(RocksdbBackend::open(directory, Options::USUAL)?))
-        }
-
-        fn open_within(
-            &self,
-            directory: &Path,
-            cache_bytes: usize,
-            memtables_bytes: usize,
-        ) -> Result<Arc<dyn Backend>, Fault> {
-            let mut options = Options::USUAL;
+    #[cfg(feature = "backend-rocksdb")]
+    pub(super) const ROCKSDB: OnDisk = OnDisk {
+        for_tools: UNLIMITED,
+        open: |directory, (cache_bytes, memtables_bytes)| {
+            let mut options = backend_rocksdb::Options::USUAL;
             options.cache_bytes = options.cache_bytes.min(cache_bytes);
             // Up to four memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes / 4);
-            Ok(Arc::new(RocksdbBackend::open(directory, options)?))
-        }
-    }
-}
+            Ok(Arc::new(backend_rocksdb::RocksdbBackend::open(directory, options)?))
+        },
+    };
 
-#[cfg(feature = "backend-sled")]
-mod sled {
-    use backend_sled::{Options, PowerFailure, SledBackend};
-
-    use super::{Arc, Backend, EnginePart, Fault, Path};
-
-    pub(super) struct Sled;
-
-    impl EnginePart for Sled {
-        fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
-            self.open_within(directory, usize::MAX, usize::MAX)
-        }
-
-        fn open_within(
-            &self,
-            directory: &Path,
-            cache_bytes: usize,
-            _memtables_bytes: usize,
-        ) -> Result<Arc<dyn Backend>, Fault> {
+    #[cfg(feature = "backend-sled")]
+    pub(super) const SLED: OnDisk = OnDisk {
+        for_tools: UNLIMITED,
+        open: |directory, (cache_bytes, _)| {
             tracing::warn!("--backend=sled: a power failure can destroy all data of this member");
-            let options = Options {
-                cache_bytes: Options::CACHE_BYTES.min(cache_bytes as u64),
-                power_failure: PowerFailure::MayCostTheData,
+            let options = backend_sled::Options {
+                cache_bytes: backend_sled::Options::CACHE_BYTES.min(cache_bytes as u64),
+                power_failure: backend_sled::PowerFailure::MayCostTheData,
             };
-            Ok(Arc::new(SledBackend::open(directory, options)?))
-        }
-    }
+            Ok(Arc::new(backend_sled::SledBackend::open(directory, options)?))
+        },
+    };
 }
 
 #[cfg(feature = "backend-memory")]
