@@ -53,7 +53,9 @@ impl Source {
     /// The lines where the lexemes `words` begin, one directly after the other.
     pub(super) fn find(&self, words: &[&str]) -> impl Iterator<Item = usize> {
         let hits = self.lexemes.windows(words.len()).filter(move |window| {
-            window.iter().zip(words).all(|(lexeme, word)| lexeme.text == *word)
+            // Without optimization, the iterators cost much more than this test.
+            window[0].text.len() == words[0].len()
+                && window.iter().zip(words).all(|(lexeme, word)| lexeme.text == *word)
         });
         hits.map(|window| window[0].line)
     }
