@@ -1,6 +1,7 @@
-//! Bugs that can be planted on purpose, to test that the simulator finds them.
+//! Bugs that can be planted on purpose, to test that the simulator finds them. It does not run
+//! the code of those whose names begin with `Api`; `cargo xtask nemesis planted` finds these.
 //!
-//! Only the simulator enables the feature `planted`. Without it, [`planted!`] is the constant
+//! Only these two enable the feature `planted`. Without it, [`planted!`] is the constant
 //! `false`, and the compiler removes the code that depends on it. With the feature, one bug at a
 //! time can be planted in the process.
 //!
@@ -122,6 +123,11 @@ bugs! {
     StrangerTrusted => "A founder follows a leader before it has read that leader's members.",
     TrimPassesReader => "The journal is trimmed although a member still reads those entries.",
     VoteLostByFounding => "A member founds its cluster although it has voted in it.",
+
+    ApiDropsEvents => "A watch stream sometimes drops a response with events.",
+    ApiReadsLocally => "A linearizable range does not ask the leader.",
+    ApiRenewsLocally => "A keep-alive is answered without the leader.",
+    ApiRepeatsWrite => "A proposed write fails with the error after which clients repeat it.",
 }
 
 /// The number of the planted bug plus 1, or 0 if no bug is planted.

@@ -33,7 +33,9 @@ pub(crate) fn plant(name: &str) -> Option<()> {
 #[cfg(feature = "planted")]
 pub(crate) fn run(names: &[String]) -> ExitCode {
     let is_chosen = |bug: &PlantedBug| names.is_empty() || names.contains(&format!("{bug:?}"));
-    let all: Vec<_> = PlantedBug::ALL.iter().map(|(bug, _)| *bug).filter(is_chosen).collect();
+    let mut all: Vec<_> = PlantedBug::ALL.iter().map(|(bug, _)| *bug).filter(is_chosen).collect();
+    // The simulator does not run the crate `api`.
+    all.retain(|bug| !format!("{bug:?}").starts_with("Api"));
     if all.len() < names.len() {
         eprintln!("not all of these bugs exist: {}", names.join(" "));
         return ExitCode::from(2);
