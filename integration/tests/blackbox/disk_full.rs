@@ -152,19 +152,19 @@ impl Disk {
         self.dir.path().join("filler")
     }
 
-    /// Fills the free space with a file. This may take several attempts, because the members also
-    /// write meanwhile.
+    /// Takes the space that is free now. A failed allocation is undone, and the members also write
+    /// meanwhile, so the file grows in steps.
     pub(crate) fn fill(&self) {
-        let file = File::create(self.filler()).expect("the filler's inode");
-        loop {
-            let room = statvfs(self.dir.path()).expect("statvfs");
-            let bytes = room.f_bavail * room.f_frsize;
-            if bytes == 0 {
-                return;
-            }
-            match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-                Ok(()) => return,
-                Err(Errno::NOSPC) => {}
+        const STEP_BYTES: u64 = 8 << 20;
+        let file = File::options().create(true).append(true).open(self.filler());
+        let file = file.expect("the filler's inode");
+        let size = || file.metadata().expect("the filler's size").len();
+        let free =
+            || statvfs(self.path()).map(|room| room.f_bavail * room.f_frsize).expect("statvfs");
+        let wanted = size() + free();
+        while let bytes @ 1.. = (wanted - size()).min(free()).min(STEP_BYTES) {
+            match fallocate(&file, FallocateFlags::empty(), size(), bytes) {
+                Ok(()) | Err(Errno::NOSPC) => {}
                 Err(error) => panic!("the disk cannot be filled: {error}"),
             }
         }

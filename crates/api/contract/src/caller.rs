@@ -27,6 +27,36 @@ pub struct Caller {
     pub timeout: Option<Duration>,
     /// The traces to which an implementation reports its steps.
     pub traces: Traces,
+    /// What the client does after the refusal [`proto::DIVERTED`]. Code that makes a further call
+    /// after one that had an effect must reset this, because the client would repeat both.
+    pub failover: Failover,
+}
+
+/// What a client does when a member sends it away.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Failover {
+    /// It may report an error.
+    #[default]
+    Unknown,
+    /// It repeats the call at its next endpoint, which may be the same one. It also takes the
+    /// orderly end of its connection without an error.
+    NextEndpoint,
+    /// It repeats the call at another endpoint.
+    OtherEndpoint,
+}
+
+impl Failover {
+    /// The behaviour of the client that sends this metadata.
+    #[must_use]
+    pub fn of(headers: &HeaderMap) -> Self {
+        let known = headers.keys().find_map(|name| match name.as_str() {
+            proto::GO_CLIENT_HEADER => Some(Self::NextEndpoint),
+            proto::FAILOVER_HEADER => Some(Self::OtherEndpoint),
+            _ => None,
+        });
+        known.unwrap_or_default()
+    }
 }
 
 impl Caller {
@@ -40,6 +70,7 @@ impl Caller {
             is_forwarded: metadata(headers, "grpcgateway-accept").is_some(),
             timeout: None,
             traces: Traces::default(),
+            failover: Failover::Unknown,
         }
     }
 

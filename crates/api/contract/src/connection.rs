@@ -69,6 +69,14 @@ pub struct Connection {
     pub budget: ConnectionBudget,
 }
 
+impl Connection {
+    /// Asks the client to connect anew. Its open calls continue. This has an effect only on the
+    /// connections of a member.
+    pub fn dismiss(&self) {
+        self.budget.holder.iter().for_each(Holder::dismiss);
+    }
+}
+
 /// What the requests and answers of a connection take.
 #[derive(Debug)]
 pub struct ConnectionBudget {

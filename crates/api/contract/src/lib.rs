@@ -47,7 +47,7 @@ pub mod v2;
 pub use async_trait::async_trait;
 pub use tonic::{Code, Status};
 
-pub use self::caller::{Caller, metadata};
+pub use self::caller::{Caller, Failover, metadata};
 pub use self::connection::{Connection, ConnectionBudget, PayloadKind, Taken, Unsent};
 pub use self::contract::{
     Auth, Cluster, Election, Health, Inspect, Kv, Lease, Lock, Maintenance, Repair, Services,

@@ -14,7 +14,8 @@ use prost::Message;
 use proto::etcdserverpb::WatchRequest;
 use proto::{Method, OwnMethod, spliced};
 use services::{
-    Caller, Connection, Messages, PayloadKind, RequestGrant, Services, Traces, Unsent, WatchPiece,
+    Caller, Connection, Failover, Messages, PayloadKind, RequestGrant, Services, Traces, Unsent,
+    WatchPiece,
 };
 use tonic::codec::Codec;
 use tonic::server::Grpc as Library;
@@ -140,8 +141,11 @@ impl Routes {
         let Self { options: Options { tracers, hooks, slow_request, .. }, monitor, .. } = self;
         caller.traces = Traces::begin(tracers, method, request.headers(), &caller.connection);
         let mut call = monitor.begin(method, request.headers(), caller.traces.clone());
+        caller.failover = Failover::of(request.headers());
         let mut admitted = hooks.precheck(method, caller, request.headers());
-        if self.options.reads_timeouts && admitted.is_ok() {
+        // A member tells a repeated call from a new one by its timeout.
+        let needs_timeout = self.options.reads_timeouts || caller.failover != Failover::Unknown;
+        if needs_timeout && admitted.is_ok() {
             admitted = timeout_of(request.headers()).map(|timeout| caller.timeout = timeout);
         }
         let mut notes = Notes::default();

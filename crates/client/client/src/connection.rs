@@ -28,6 +28,8 @@ pub(crate) struct MemberConnection {
     pub(crate) grpc: Grpc<Channel>,
     /// `tonic` reports a longer request as a broken connection, so it is checked here.
     pub(crate) send_bytes_max: usize,
+    /// Whether the client has other endpoints, to which the member may send it.
+    pub(crate) has_others: bool,
 }
 
 impl MemberConnection {
@@ -54,7 +56,7 @@ impl MemberConnection {
         caller: &Caller,
         message: Box<dyn Encodable>,
     ) -> Result<Bytes, Status> {
-        let request = request(caller, message)?;
+        let request = self.request(caller, message)?;
         let mut grpc = self.ready().await?;
         Ok(grpc.unary(request, path, UntypedCodec).await?.into_inner())
     }
@@ -71,7 +73,7 @@ impl MemberConnection {
         A: Message + Default + 'static,
     {
         check_length(&message, self.send_bytes_max)?;
-        let request = request(caller, message)?;
+        let request = self.request(caller, message)?;
         let mut grpc = self.ready().await?;
         let codec = ProstCodec::<Q, A>::new();
         Ok(grpc.server_streaming(request, method.route(), codec).await?.into_inner().boxed())
@@ -93,7 +95,7 @@ impl MemberConnection {
         let requests = requests.map(move |one| one.and_then(checked)).boxed();
         let (failed, failure) = oneshot::channel();
         let mut failure = failure.fuse();
-        let request = request(caller, Outgoing { requests, failed: Some(failed) })?;
+        let request = self.request(caller, Outgoing { requests, failed: Some(failed) })?;
         let mut grpc = self.ready().await?;
         let opening = grpc.streaming(request, method.route(), ProstCodec::<Q, A>::new());
         let response = tokio::select! {
@@ -102,6 +104,27 @@ impl MemberConnection {
             response = opening => response,
         };
         Ok(until_failure(response?.into_inner(), failure))
+    }
+
+    /// A request with the caller's metadata, under the names that etcd's clients use.
+    fn request<M>(&self, caller: &Caller, message: M) -> Result<Request<M>, Status> {
+        let mut request = Request::new(message);
+        if let Some(token) = &caller.token {
+            let invalid = || services::status(Reason::InvalidAuthToken);
+            request.metadata_mut().insert("token", token_metadata(token).ok_or_else(invalid)?);
+        }
+        if caller.requires_leader {
+            request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        }
+        if let Some(timeout) = caller.timeout {
+            request.set_timeout(timeout);
+        }
+        if self.has_others {
+            request
+                .metadata_mut()
+                .insert(proto::FAILOVER_HEADER, MetadataValue::from_static("true"));
+        }
+        Ok(request)
     }
 
     async fn ready(&self) -> Result<Grpc<Channel>, Status> {
@@ -128,22 +151,6 @@ pub(crate) fn token_metadata(token: &str) -> Option<MetadataValue<Ascii>> {
     // This hides the value in debug output, and keeps it out of the compression of headers.
     value.set_sensitive(true);
     Some(value)
-}
-
-/// A request with the caller's metadata, under the names that etcd's clients use.
-fn request<M>(caller: &Caller, message: M) -> Result<Request<M>, Status> {
-    let mut request = Request::new(message);
-    if let Some(token) = &caller.token {
-        let invalid = || services::status(Reason::InvalidAuthToken);
-        request.metadata_mut().insert("token", token_metadata(token).ok_or_else(invalid)?);
-    }
-    if caller.requires_leader {
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-    }
-    if let Some(timeout) = caller.timeout {
-        request.set_timeout(timeout);
-    }
-    Ok(request)
 }
 
 /// A method of any service.

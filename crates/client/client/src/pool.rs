@@ -271,11 +271,12 @@ fn link(
     let confirming = Confirming { connector, timeout, sockets: Arc::clone(&sockets) };
     let grpc = Grpc::new(endpoint.connect_with_connector_lazy(confirming))
         .max_decoding_message_size(options.receive_bytes_max);
+    let has_others = options.endpoints.len() > 1;
     let services = Services::all_of(Arc::new(MemberConnection {
+        has_others,
         grpc,
         send_bytes_max: options.send_bytes_max,
     }));
-    let has_others = options.endpoints.len() > 1;
     let liveness = has_others.then(|| Liveness::new(services.clone(), Arc::clone(&sockets)));
     Ok(Link { member, services, sockets: Some(sockets), liveness })
 }

@@ -5,8 +5,8 @@ use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::request_op::Request;
 use proto::limits::LimitAction;
 use proto::{
-    MigrationAction, OUT_OF_SERVICE, Reason, etcdserverpb as pb, health, inspectpb, limitspb,
-    migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
+    DIVERTED, MigrationAction, OUT_OF_SERVICE, Reason, etcdserverpb as pb, health, inspectpb,
+    limitspb, migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
 };
 use tonic::Code;
 
@@ -31,7 +31,11 @@ impl Repeat {
             Error::Refused {
                 reason: Reason::NoLeader | Reason::NotSupportedForLearner, ..
             } => true,
-            Error::Refused { message, .. } if message.starts_with(OUT_OF_SERVICE) => true,
+            Error::Refused { message, .. }
+                if message == DIVERTED || message.starts_with(OUT_OF_SERVICE) =>
+            {
+                true
+            }
             Error::Refused { code: Code::Unavailable, .. } | Error::Transport { .. } => {
                 self == Self::Always
             }

@@ -45,6 +45,7 @@ mod compat;
 mod condition;
 mod effect;
 mod facts;
+mod fitness;
 pub mod oversight;
 pub mod registration;
 mod stalls;
@@ -59,6 +60,7 @@ pub use effect::{Cause, Effect, Event, Next, Notice, StartRefusal};
 pub use facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };
+pub use fitness::{Fitness, PeerReports};
 pub use stalls::Stalls;
 pub use start::Lifecycle;
 pub use stop::StopReason;

@@ -292,11 +292,12 @@ impl Upkeep {
                 let failed = |error: RepairError| Answer::RepairFailed(error.to_string());
                 self.answer_step(action, step).map(|answer| answer.unwrap_or_else(failed))
             }
-            // The owner answers these itself: requests of clients, and the state of its journal.
+            // The owner answers these itself: requests of clients, its probes and its journal.
             Question::KeepAlive(_)
             | Question::TimeToLive(_)
             | Question::Promote(_)
             | Question::Hash(_)
+            | Question::Probe(())
             | Question::JournalFull(()) => return Reply::Never,
         };
         answer.map_or(Reply::Later, Reply::Now)

@@ -60,6 +60,9 @@ pub enum Question {
     /// The member's release of etcdd. Neither etcd nor releases up to 0.1.2 answer.
     #[prost(message, tag = "11")]
     Release(()),
+    /// Whether the member's own reads are late. Programs that make none do not answer.
+    #[prost(message, tag = "12")]
+    Probe(()),
 }
 
 /// An answer to a [`Question`].
@@ -122,6 +125,23 @@ pub enum Answer {
     /// The releases of all members. Only an operator gets this answer.
     #[prost(message, tag = "18")]
     Releases(upgradepb::StatusResponse),
+    /// A [`ProbeReport`].
+    #[prost(enumeration = "ProbeReport", tag = "19")]
+    Probe(i32),
+}
+
+/// The answer to [`Question::Probe`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+#[non_exhaustive]
+pub enum ProbeReport {
+    /// The member makes no reads of its own.
+    Unknown = 0,
+    /// The member serves all calls.
+    Timely = 1,
+    /// Its reads are timely, but it refuses writes that take space.
+    LowOnSpace = 2,
+    /// It waits for a read.
+    Late = 3,
 }
 
 /// The answer to [`Question::Standing`].
@@ -315,7 +335,7 @@ pub(crate) fn copy_header(repair: u64) -> Bytes {
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     question: Option<Question>,
 }
 
@@ -323,7 +343,7 @@ struct Asked {
 struct Answered {
     #[prost(
         oneof = "Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     answer: Option<Answer>,
 }

@@ -32,6 +32,7 @@ extern crate alloc;
 
 mod compat;
 pub mod describe;
+mod diversion;
 mod gateway;
 mod generated;
 pub mod limits;
@@ -47,6 +48,7 @@ mod traffic;
 mod version;
 
 pub use compat::MigrationAction;
+pub use diversion::{DIVERTED, FAILOVER_HEADER, GO_CLIENT_HEADER};
 pub use gateway::DESCRIPTORS;
 pub use generated::etcdd::inspect::v1 as inspectpb;
 pub use generated::etcdd::limits::v1 as limitspb;

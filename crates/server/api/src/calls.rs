@@ -16,6 +16,7 @@ use tonic::Status;
 
 use crate::cluster::Cluster;
 use crate::compat::{self, Actions};
+use crate::diversion::demand::{self, Demand};
 use crate::error;
 use crate::health::Health;
 use crate::inspect::Inspect;
@@ -81,21 +82,37 @@ pub(crate) fn need(method: Method, caller: &Caller) -> Need {
     Need { voter: !is_for_learners(method), leader: caller.requires_leader, ..Need::DATA }
 }
 
+/// What keeps the member from serving a client's call.
+pub(crate) fn obstacle(shared: &Shared, method: Method, caller: &Caller) -> Option<Obstacle> {
+    // etcd would have kept a stream that this member has ended, and would report no leader yet.
+    let is_early =
+        || shared.diversion.is_resumption(method, caller) && !shared.ends.is_leader_lost();
+    shared.obstacle(need(method, caller)).filter(|one| *one != Obstacle::NoLeader || !is_early())
+}
+
 impl Table {
     /// The checks that come before each handler.
-    async fn admit(&self, method: Method, caller: &Caller) -> Result<(), Status> {
-        let need = match self.origin {
-            Origin::Client => need(method, caller),
-            Origin::Locks => Need::DATA,
+    async fn admit(
+        &self,
+        method: Method,
+        caller: &Caller,
+        demand: Option<Demand>,
+    ) -> Result<(), Status> {
+        let obstacle = match self.origin {
+            Origin::Client => obstacle(&self.shared, method, caller),
+            Origin::Locks => self.shared.obstacle(Need::DATA),
         };
-        match self.shared.obstacle(need) {
+        match obstacle {
             // No user can log in at such a member, and its status says how to replace it.
             Some(Obstacle::OutOfService) if method == Method::MaintenanceStatus => return Ok(()),
             Some(obstacle) => return Err(error::of_obstacle(obstacle)),
             None => {}
         }
+        // These two are boxed, so that the futures of all calls stay small.
+        if let Some(demand) = demand {
+            Box::pin(self.shared.diversion.admit(method, caller, demand)).await?;
+        }
         if self.is_counted(method) {
-            // Boxed, so that the futures of all calls stay small.
             Box::pin(self.shared.count_call(caller)).await?;
         }
         self.permit(needed(method), caller).await
@@ -174,7 +191,7 @@ macro_rules! calls {
         $service:ident {
             $(
                 $method:ident $learner:ident $permission:ident $($handler:ident).+
-                    $(after $check:ident)?:
+                    $(needs $demand:ident)? $(after $check:ident)?:
                     $function:ident($request:ty) -> $answer:ty;
             )*
         }
@@ -200,7 +217,11 @@ macro_rules! calls {
                         -> Result<$answer, Status>
                     {
                         $(self.$check(&request)?;)?
-                        self.admit(Method::$method, caller).await?;
+                        let demand = None $(.or_else(|| {
+                            let is_concerned = self.shared.diversion.concerns(caller);
+                            is_concerned.then(|| demand::$demand(&request))?
+                        }))?;
+                        self.admit(Method::$method, caller, demand).await?;
                         self.$($handler).+(caller, request).await
                     }
                 )*
@@ -228,18 +249,20 @@ macro_rules! learner {
 
 calls! {
     // method, members that answer it, permission that it needs, handler: function of the contract
+    // A member that cannot serve diverts the calls with `needs`; see `diversion/demand.rs`.
     // The check that follows `after` sees the request before the gate and the permission do.
     // The functions after `plain` decode the answers of those with encoded records.
 
     Kv {
-        KvRange any Keys kv.send_range: range_spliced(pb::RangeRequest) -> SplicedRange;
-        KvRangeStream voter Keys kv.range_stream:
+        KvRange any Keys kv.send_range needs range: range_spliced(pb::RangeRequest) -> SplicedRange;
+        KvRangeStream voter Keys kv.range_stream needs range:
             range_stream_spliced(pb::RangeRequest) -> Messages<spliced::RangeStreamResponse>;
-        KvPut voter Keys kv.put: put_spliced(pb::PutRequest) -> spliced::PutResponse;
-        KvDeleteRange voter Keys kv.delete_range:
+        KvPut voter Keys kv.put needs write: put_spliced(pb::PutRequest) -> spliced::PutResponse;
+        KvDeleteRange voter Keys kv.delete_range needs write:
             delete_range_spliced(pb::DeleteRangeRequest) -> spliced::DeleteRangeResponse;
-        KvTxn voter Keys kv.txn: txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
-        KvCompact voter Root kv.compact: compact(pb::CompactionRequest) -> pb::CompactionResponse;
+        KvTxn voter Keys kv.txn needs txn: txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
+        KvCompact voter Root kv.compact needs write:
+            compact(pb::CompactionRequest) -> pb::CompactionResponse;
     } plain {
         range(pb::RangeRequest) -> pb::RangeResponse = whole_range(range_spliced);
         range_stream(pb::RangeRequest) -> Messages<pb::RangeStreamResponse>
@@ -258,14 +281,14 @@ calls! {
     };
 
     Lease {
-        LeaseLeaseGrant voter Identity lease.lease_grant:
+        LeaseLeaseGrant voter Identity lease.lease_grant needs write:
             lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
-        LeaseLeaseRevoke voter Identity lease.lease_revoke:
+        LeaseLeaseRevoke voter Identity lease.lease_revoke needs write:
             lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
         LeaseLeaseKeepAlive voter Keys lease.lease_keep_alive:
             lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
             -> Messages<pb::LeaseKeepAliveResponse>;
-        LeaseLeaseTimeToLive voter Identity lease.lease_time_to_live:
+        LeaseLeaseTimeToLive voter Identity lease.lease_time_to_live needs read:
             lease_time_to_live(pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse;
         LeaseLeaseLeases voter Identity lease.lease_leases:
             lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
@@ -278,7 +301,7 @@ calls! {
             member_remove(pb::MemberRemoveRequest) -> pb::MemberRemoveResponse;
         ClusterMemberUpdate voter Root cluster.member_update:
             member_update(pb::MemberUpdateRequest) -> pb::MemberUpdateResponse;
-        ClusterMemberList voter Identity cluster.member_list:
+        ClusterMemberList voter Identity cluster.member_list needs members:
             member_list(pb::MemberListRequest) -> pb::MemberListResponse;
         ClusterMemberPromote voter Root cluster.member_promote:
             member_promote(pb::MemberPromoteRequest) -> pb::MemberPromoteResponse;
@@ -317,66 +340,67 @@ calls! {
     };
 
     Auth {
-        AuthAuthEnable voter Applied users.auth_enable:
+        AuthAuthEnable voter Applied users.auth_enable needs write:
             auth_enable(pb::AuthEnableRequest) -> pb::AuthEnableResponse;
-        AuthAuthDisable voter Applied users.auth_disable:
+        AuthAuthDisable voter Applied users.auth_disable needs write:
             auth_disable(pb::AuthDisableRequest) -> pb::AuthDisableResponse;
-        AuthAuthStatus voter Nothing users.auth_status:
+        AuthAuthStatus voter Nothing users.auth_status needs read:
             auth_status(pb::AuthStatusRequest) -> pb::AuthStatusResponse;
-        AuthAuthenticate voter Nothing users.authenticate:
+        AuthAuthenticate voter Nothing users.authenticate needs write:
             authenticate(pb::AuthenticateRequest) -> pb::AuthenticateResponse;
-        AuthUserAdd voter Applied users.user_add:
+        AuthUserAdd voter Applied users.user_add needs write:
             user_add(pb::AuthUserAddRequest) -> pb::AuthUserAddResponse;
-        AuthUserGet voter Applied users.user_get:
+        AuthUserGet voter Applied users.user_get needs read:
             user_get(pb::AuthUserGetRequest) -> pb::AuthUserGetResponse;
-        AuthUserList voter Applied users.user_list:
+        AuthUserList voter Applied users.user_list needs read:
             user_list(pb::AuthUserListRequest) -> pb::AuthUserListResponse;
-        AuthUserDelete voter Applied users.user_delete:
+        AuthUserDelete voter Applied users.user_delete needs write:
             user_delete(pb::AuthUserDeleteRequest) -> pb::AuthUserDeleteResponse;
-        AuthUserChangePassword voter Applied users.user_change_password:
+        AuthUserChangePassword voter Applied users.user_change_password needs write:
             user_change_password(pb::AuthUserChangePasswordRequest)
             -> pb::AuthUserChangePasswordResponse;
-        AuthUserGrantRole voter Applied users.user_grant_role:
+        AuthUserGrantRole voter Applied users.user_grant_role needs write:
             user_grant_role(pb::AuthUserGrantRoleRequest) -> pb::AuthUserGrantRoleResponse;
-        AuthUserRevokeRole voter Applied users.user_revoke_role:
+        AuthUserRevokeRole voter Applied users.user_revoke_role needs write:
             user_revoke_role(pb::AuthUserRevokeRoleRequest) -> pb::AuthUserRevokeRoleResponse;
-        AuthRoleAdd voter Applied users.role_add:
+        AuthRoleAdd voter Applied users.role_add needs write:
             role_add(pb::AuthRoleAddRequest) -> pb::AuthRoleAddResponse;
-        AuthRoleGet voter Applied users.role_get:
+        AuthRoleGet voter Applied users.role_get needs read:
             role_get(pb::AuthRoleGetRequest) -> pb::AuthRoleGetResponse;
-        AuthRoleList voter Applied users.role_list:
+        AuthRoleList voter Applied users.role_list needs read:
             role_list(pb::AuthRoleListRequest) -> pb::AuthRoleListResponse;
-        AuthRoleDelete voter Applied users.role_delete:
+        AuthRoleDelete voter Applied users.role_delete needs write:
             role_delete(pb::AuthRoleDeleteRequest) -> pb::AuthRoleDeleteResponse;
-        AuthRoleGrantPermission voter Applied users.role_grant_permission:
+        AuthRoleGrantPermission voter Applied users.role_grant_permission needs write:
             role_grant_permission(pb::AuthRoleGrantPermissionRequest)
             -> pb::AuthRoleGrantPermissionResponse;
-        AuthRoleRevokePermission voter Applied users.role_revoke_permission:
+        AuthRoleRevokePermission voter Applied users.role_revoke_permission needs write:
             role_revoke_permission(pb::AuthRoleRevokePermissionRequest)
             -> pb::AuthRoleRevokePermissionResponse;
     };
 
     Election {
-        ElectionCampaign voter Keys locks.election.campaign:
+        ElectionCampaign voter Keys locks.election.campaign needs write:
             campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
-        ElectionProclaim voter Keys locks.election.proclaim:
+        ElectionProclaim voter Keys locks.election.proclaim needs write:
             proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
-        ElectionLeader voter Keys locks.election.leader:
+        ElectionLeader voter Keys locks.election.leader needs read:
             leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
         ElectionObserve voter Keys locks.election.observe:
             observe(v3electionpb::LeaderRequest) -> Messages<v3electionpb::LeaderResponse>;
-        ElectionResign voter Keys locks.election.resign:
+        ElectionResign voter Keys locks.election.resign needs write:
             resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
     };
 
     Lock {
-        LockLock voter Keys locks.lock.lock: lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
-        LockUnlock voter Keys locks.lock.unlock:
+        LockLock voter Keys locks.lock.lock needs write:
+            lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
+        LockUnlock voter Keys locks.lock.unlock needs write:
             unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
     };
 
     Inspect {
-        InspectUsage voter Keys inspect.usage:
+        InspectUsage voter Keys inspect.usage needs read:
             usage(inspectpb::UsageRequest) -> inspectpb::UsageResponse;
         InspectTop any Root inspect.top:
             top(inspectpb::TopRequest) -> Messages<inspectpb::TopResponse>;

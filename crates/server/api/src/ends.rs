@@ -22,7 +22,7 @@ const LOOKS: u32 = 3;
 #[derive(Clone)]
 pub(crate) struct Ends {
     stopping: watch::Receiver<bool>,
-    leader_lost: watch::Receiver<()>,
+    leader_lost: watch::Receiver<bool>,
     out_of_service: watch::Receiver<bool>,
     _looking: Arc<Looking>,
 }
@@ -32,7 +32,7 @@ pub(crate) struct StreamEnd {
     stopping: watch::Receiver<bool>,
     out_of_service: watch::Receiver<bool>,
     /// `None` if the client did not ask to be told.
-    leader_lost: Option<watch::Receiver<()>>,
+    leader_lost: Option<watch::Receiver<bool>>,
 }
 
 /// The task that checks for a leader. Dropping this ends the task.
@@ -45,7 +45,7 @@ struct Looks {
     in_vain: u32,
     /// Signals each check at which the leader counts as lost. That ends the streams that are open
     /// then. A later stream is not affected, because a leader may have been elected before it.
-    leader_lost: watch::Sender<()>,
+    leader_lost: watch::Sender<bool>,
 }
 
 impl Ends {
@@ -70,6 +70,11 @@ impl Ends {
         Self { stopping, leader_lost, out_of_service, _looking: Arc::new(Looking(looking)) }
     }
 
+    /// Whether the last check has ended the streams that require a leader.
+    pub(crate) fn is_leader_lost(&self) -> bool {
+        *self.leader_lost.borrow()
+    }
+
     /// The conditions that end a stream of this caller.
     pub(crate) fn of(&self, caller: &Caller) -> StreamEnd {
         let leader_lost = caller.requires_leader.then_some(&self.leader_lost);
@@ -80,9 +85,10 @@ impl Ends {
 impl Looks {
     fn check(&mut self, has_leader: impl FnOnce() -> bool) {
         // The check holds the channel's lock, so no stream begins between the check and its signal.
-        self.leader_lost.send_if_modified(|()| {
+        self.leader_lost.send_if_modified(|is_lost| {
             self.in_vain = if has_leader() { 0 } else { LOOKS.min(self.in_vain + 1) };
-            self.in_vain == LOOKS
+            *is_lost = self.in_vain == LOOKS;
+            *is_lost
         });
     }
 }
@@ -91,7 +97,7 @@ impl StreamEnd {
     fn new(
         stopping: &watch::Receiver<bool>,
         out_of_service: &watch::Receiver<bool>,
-        leader_lost: Option<&watch::Receiver<()>>,
+        leader_lost: Option<&watch::Receiver<bool>>,
     ) -> Self {
         let mut leader_lost = leader_lost.cloned();
         if let Some(lost) = &mut leader_lost {

@@ -110,8 +110,6 @@ others! {
     needs_upgrade =>
         FailedPrecondition "etcdserver: not capable: the cluster's command level is too low: \
                             upgrade all members, and run `etcdctl upgrade finish`",
-    // The only text after which Go's client repeats every call at another member.
-    no_connection => Unavailable "there is no connection available",
     no_password =>
         Unknown "auth: authentication failed, password was given for no password user",
     not_primary_lessor => Unknown "not a primary lessor",
@@ -309,6 +307,11 @@ pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> 
         }
         _ => None,
     }
+}
+
+/// The refusal of a call that has had no effect. Its client repeats it, also if it writes.
+pub(crate) fn diverted() -> Status {
+    Status::unavailable(proto::DIVERTED)
 }
 
 /// The refusal of a member whose data is wrong.

@@ -3,14 +3,11 @@
 
 use axum::http::HeaderMap;
 use lifecycle::Obstacle;
-use proto::Method;
+use proto::{GO_CLIENT_HEADER, Method};
 use services::metadata;
 use tonic::Status;
 
 use crate::error;
-
-/// Go's client sends its version in this header.
-const GO_CLIENT_HEADER: &str = "client-api-version";
 
 /// Refuses a call that meets an obstacle, or has an invalid header.
 pub(crate) fn admit(
@@ -23,7 +20,7 @@ pub(crate) fn admit(
     // The order is etcd's. It decides the error when several checks fail.
     match obstacle {
         Some(Obstacle::OutOfService) if method == Method::MaintenanceStatus => Ok(()),
-        Some(Obstacle::OutOfService) if version.is_some() => Err(error::no_connection()),
+        Some(Obstacle::OutOfService) if version.is_some() => Err(error::diverted()),
         None | Some(Obstacle::NoLeader) if is_malformed => Err(error::invalid_client_api_version()),
         Some(obstacle) => Err(error::of_obstacle(obstacle)),
         None => Ok(()),

@@ -1,9 +1,10 @@
-//! `grpc.health.v1.Health`. The member reports one service, itself, which serves as long as it
-//! answers.
+//! `grpc.health.v1.Health`. The member reports one service, itself, which serves unless it
+//! sends all its clients to other members.
 
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream};
+use lifecycle::Fitness;
 use proto::health::health_check_response::ServingStatus;
 use proto::health::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
@@ -28,7 +29,7 @@ impl Health {
         request: HealthCheckRequest,
     ) -> Result<HealthCheckResponse, Status> {
         if request.service == OVERALL {
-            Ok(answer(ServingStatus::Serving))
+            Ok(answer(status(self.shared.diversion.fitness())))
         } else {
             Err(Status::not_found("unknown service"))
         }
@@ -39,7 +40,8 @@ impl Health {
         _: &Caller,
         _: HealthListRequest,
     ) -> Result<HealthListResponse, Status> {
-        let statuses = BTreeMap::from([(OVERALL.to_owned(), answer(ServingStatus::Serving))]);
+        let statuses =
+            BTreeMap::from([(OVERALL.to_owned(), answer(status(self.shared.diversion.fitness())))]);
         Ok(HealthListResponse { statuses })
     }
 
@@ -48,13 +50,25 @@ impl Health {
         caller: &Caller,
         request: HealthCheckRequest,
     ) -> Result<Messages<HealthCheckResponse>, Status> {
-        let mut end = self.shared.ends.of(caller);
         let is_known = request.service == OVERALL;
-        let status = if is_known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
-        // It does not change until the member stops.
-        let stopped = stream::once(async move { Err(end.wait().await) });
-        Ok(stream::iter([Ok(answer(status))]).chain(stopped).boxed())
+        let of =
+            move |fitness| if is_known { status(fitness) } else { ServingStatus::ServiceUnknown };
+        let watching = (self.shared.ends.of(caller), self.shared.diversion.watch(), None);
+        let changes =
+            stream::try_unfold(watching, move |(mut end, mut fitness, sent)| async move {
+                let status = tokio::select! {
+                    biased;
+                    Ok(changed) = fitness.wait_for(|now| Some(of(*now)) != sent) => of(*changed),
+                    status = end.wait() => return Err(status),
+                };
+                Ok(Some((answer(status), (end, fitness, Some(status)))))
+            });
+        Ok(changes.boxed())
     }
+}
+
+fn status(fitness: Fitness) -> ServingStatus {
+    if fitness.is_current() { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
 fn answer(status: ServingStatus) -> HealthCheckResponse {

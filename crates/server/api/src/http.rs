@@ -197,7 +197,13 @@ impl Pages {
                 let is_corrupt = self.shared.handle.published().alarms.any(AlarmType::Corrupt);
                 if is_corrupt { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
             }
-            Check::LinearizableRead => self.read_one(Freshness::Linearizable).await,
+            Check::LinearizableRead => {
+                let fitness = self.shared.diversion.fitness();
+                match fitness.problem() {
+                    Some(problem) if !fitness.is_current() => Err(problem.to_owned()),
+                    _ => self.read_one(Freshness::Linearizable).await,
+                }
+            }
             Check::NonLearner => {
                 let refuses = self.shared.obstacle(Need::VOTER) == Some(Obstacle::Learner);
                 if refuses { Err("not supported for learner".to_owned()) } else { Ok(()) }

@@ -25,7 +25,7 @@ use state::{
 };
 use tokio::task::JoinSet;
 use tonic::Status;
-use units::Revision;
+use units::{Revision, planted};
 
 use crate::activity::{received, sent};
 use crate::attributes::Described;
@@ -89,7 +89,7 @@ impl Kv {
             StreamRefusal::Order => error::range_stream_sort(),
         })?;
         if !request.serializable {
-            self.shared.linearize().await?;
+            self.shared.linearize_for(caller).await?;
         }
         let identity = self.shared.identify(caller).await?;
         permit_range(&self.shared.handle.published(), &identity, &request)
@@ -146,6 +146,9 @@ impl Kv {
             .shared
             .propose_for(caller, Command { header, put: Some(request), ..Command::default() });
         let mut response = expect_outcome!(proposed.await?, Put);
+        if planted!(ApiRepeatsWrite) && self.shared.header().revision % 16 == 0 {
+            return Err(error::diverted());
+        }
         self.shared.complete(&mut response.header);
         if let Some(request) = kept {
             self.shared.activity.count(&request.key, &request, &response);
@@ -246,8 +249,8 @@ impl Kv {
         caller: &Caller,
         request: &RangeRequest,
     ) -> Result<RangePiece, Status> {
-        if !request.serializable {
-            self.shared.linearize().await?;
+        if !request.serializable && !planted!(ApiReadsLocally) {
+            self.shared.linearize_for(caller).await?;
         }
         let identity = self.shared.identify(caller).await?;
         let budget = &caller.connection.budget;
@@ -320,7 +323,7 @@ impl Kv {
 
     async fn read_txn(&self, caller: &Caller, request: &TxnRequest) -> Result<TxnResponse, Status> {
         if !state::is_serializable(request) {
-            self.shared.linearize().await?;
+            self.shared.linearize_for(caller).await?;
         }
         let (identity, request) = (self.shared.identify(caller).await?, request.clone());
         let _place = caller.connection.budget.for_a_long_answer().await;

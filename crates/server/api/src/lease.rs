@@ -7,6 +7,7 @@ use budget::Purpose;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use host::LeaseKeys;
 use parking_lot::RwLock;
+use proto::Method;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -17,7 +18,7 @@ use state::auth::Access;
 use state::permit::{self, LeasePermit};
 use state::{Command, Published};
 use tonic::Status;
-use units::LeaseId;
+use units::{LeaseId, planted};
 
 use crate::attributes::Described;
 use crate::ends::StreamEnd;
@@ -83,6 +84,7 @@ impl Lease {
         requests: Messages<LeaseKeepAliveRequest>,
     ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
         let (end, monitor) = (self.shared.ends.of(caller), Arc::clone(&self.shared.monitor));
+        let diverted = self.shared.diversion.end_of(Method::LeaseLeaseKeepAlive, caller);
         let asked = KeepAlives { end, requests, monitor };
         let asked = stream::try_unfold(asked, |mut asked| async move {
             Ok(asked.next().await?.map(|id| (id, asked)))
@@ -96,10 +98,14 @@ impl Lease {
             .try_buffered(RENEWALS_MAX)
             .boxed();
         // The stream ends after the first renewal that fails.
-        let answers = stream::try_unfold(answers, |mut answers| async move {
-            let answer = answers.try_next().await?;
-            Ok(answer.map(|answer| (answer, answers)))
-        });
+        let answers =
+            stream::try_unfold((answers, diverted), |(mut answers, mut diverted)| async {
+                let answer = tokio::select! {
+                    answer = answers.try_next() => answer?,
+                    status = &mut diverted => return Err(status),
+                };
+                Ok(answer.map(|answer| (answer, (answers, diverted))))
+            });
         Ok(answers.boxed())
     }
 
@@ -213,6 +219,9 @@ impl Lease {
         // The header is made before the renewal. So its revision is not later than a deletion that
         // the client may have missed.
         let header = Some(self.shared.header());
+        if planted!(ApiRenewsLocally) {
+            return Ok(LeaseKeepAliveResponse { header, id: id.0, ttl: 1 });
+        }
         let renewed = self.shared.handle.keep_alive(id).await;
         // A TTL of 0 means that there is no such lease.
         let ttl = renewed.map_err(error::of_host)?.unwrap_or(0);

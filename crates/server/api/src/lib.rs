@@ -36,6 +36,7 @@ mod attributes;
 mod calls;
 mod cluster;
 mod compat;
+mod diversion;
 mod downgrade;
 mod ends;
 mod error;

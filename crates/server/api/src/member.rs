@@ -11,9 +11,10 @@ use proto::Method;
 use serde_json::Value;
 use services::{Caller, Connection, Services};
 use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::calls::{Origin, Table, need};
+use crate::calls::{Origin, Table, obstacle};
 use crate::cluster::Cluster;
 use crate::compat::Actions;
 use crate::downgrade::Downgrades;
@@ -90,6 +91,18 @@ impl Api {
         self
     }
 
+    /// The same API, which sends clients to other members while this one cannot serve. This must be
+    /// called on a runtime.
+    #[must_use]
+    pub fn with_diversion(mut self) -> Self {
+        let (Shared { handle, diversion, .. }, mut task) =
+            (self.pages.shared.clone(), JoinSet::new());
+        let shown = Arc::clone(&diversion);
+        task.spawn(async move { handle.probe(|fitness| diversion.set(fitness)).await });
+        self.pages.shared.probing = Some(Arc::new(task));
+        self.with_metrics(move |page| shown.show(page))
+    }
+
     /// The same API, whose metrics name no users and no prefixes.
     #[must_use]
     pub fn without_tenant_metrics(mut self) -> Self {
@@ -150,7 +163,12 @@ impl Api {
     }
 
     fn table(&self, origin: Origin) -> Services {
-        let shared = || self.pages.shared.clone();
+        let mut shared = self.pages.shared.clone();
+        if origin == Origin::Locks {
+            // Such a call may have written already, so its client must not repeat it.
+            shared.diversion = Arc::default();
+        }
+        let shared = || shared.clone();
         Services::all_of(Arc::new(Table {
             origin,
             shared: shared(),
@@ -177,7 +195,7 @@ impl Api {
 
 impl Hooks for Shared {
     fn precheck(&self, method: Method, caller: &Caller, headers: &HeaderMap) -> Result<(), Status> {
-        gate::admit(method, headers, self.obstacle(need(method, caller)))
+        gate::admit(method, headers, obstacle(self, method, caller))
     }
 
     fn received(&self, connection: &Connection, bytes: usize) {

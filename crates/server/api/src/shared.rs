@@ -9,14 +9,17 @@ use host::Handle;
 use lifecycle::{Condition, Need, Obstacle};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
+use services::Caller;
 use state::{Command, Fault, Published, Quota, Refusal, Verdict};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tonic::Status;
 use tracing::warn;
 use units::NodeId;
 use urls::Scheme;
 
 use crate::activity::Activity;
+use crate::diversion::Diversion;
 use crate::ends::Ends;
 use crate::error;
 use crate::logins::Logins;
@@ -63,6 +66,9 @@ pub(crate) struct Shared {
     /// Whether this member answers all calls while it is a learner.
     pub(crate) learner_serves: bool,
     pub(crate) ends: Ends,
+    pub(crate) diversion: Arc<Diversion>,
+    /// The task that sets the fitness in `diversion`, if clients are diverted.
+    pub(crate) probing: Option<Arc<JoinSet<()>>>,
     pub(crate) logins: Arc<Logins>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) tenants: Arc<Tenants>,
@@ -77,6 +83,12 @@ impl Shared {
         logins: Logins,
         stopping: watch::Receiver<bool>,
     ) -> Self {
+        #[cfg(feature = "planted")]
+        if let Ok(name) = std::env::var("ETCDD_PLANTED") {
+            use units::planted::PlantedBug;
+            let mut bugs = PlantedBug::ALL.iter().map(|(bug, _)| *bug);
+            PlantedBug::plant(bugs.find(|bug| format!("{bug:?}") == name));
+        }
         Self {
             ends: Ends::new(handle.clone(), options.election_timeout, stopping),
             queues: Arc::new(Queues::new(handle.config().reads_max)),
@@ -84,6 +96,8 @@ impl Shared {
             options,
             learner_serves: false,
             logins: Arc::new(logins),
+            diversion: Arc::default(),
+            probing: None,
             tenants: Arc::default(),
             monitor: Arc::new(Monitor::new()),
             activity: Arc::default(),
@@ -193,6 +207,12 @@ impl Shared {
     /// Waits until reads on this member see every write that was completed before.
     pub(crate) async fn linearize(&self) -> Result<(), Status> {
         self.handle.linearize().await.map_err(|why| error::of_linearizing(&self.handle, why))
+    }
+
+    /// Like [`linearize`](Self::linearize), for a call that changes nothing. Its client may be sent
+    /// to another member meanwhile.
+    pub(crate) async fn linearize_for(&self, caller: &Caller) -> Result<(), Status> {
+        self.diversion.read(caller, self.linearize()).await
     }
 
     /// Runs a read that may wait for the disk, on a thread for blocking calls. It waits in no fair

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use host::WatchStream;
 use prost::Message;
+use proto::Method;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
@@ -18,13 +19,14 @@ use state::Published;
 use state::auth::Access;
 use tokio::task::JoinSet;
 use tonic::Status;
-use units::Revision;
+use units::{Revision, planted};
 use watch::{Create, Filters, WatchId};
 
 use self::encode::{Encoding, Limits};
 use self::places::Places;
 use crate::activity::{Watchers, received};
 use crate::attributes::Described;
+use crate::diversion::Diverted;
 use crate::ends::StreamEnd;
 use crate::error;
 use crate::identify::Identity;
@@ -66,6 +68,7 @@ impl Watch {
             caller: caller.clone(),
             flow: self.shared.queues.flow(caller, ""),
             end: self.shared.ends.of(caller),
+            diverted: self.shared.diversion.end_of(Method::WatchWatch, caller),
             requests: Some(requests),
             changes: self.shared.handle.watch().map_err(error::of_host)?,
             watchers: Watchers::new(&self.shared.activity, &caller.connection),
@@ -116,6 +119,7 @@ struct Watching {
     requests: Option<Messages<WatchRequest>>,
     changes: WatchStream,
     end: StreamEnd,
+    diverted: Diverted,
     watchers: Watchers,
     places: Places,
     /// Whether a watcher was requested. The first one has counted toward the rate with the call.
@@ -173,10 +177,14 @@ impl Watching {
                     self.places.answered(lazy.response.id, &lazy.response.body);
                     self.watchers.answered(lazy.response.id, &lazy.response.body);
                     let sent = Sent::of(&lazy);
+                    if planted!(ApiDropsEvents) && matches!(sent, Sent::Events(2)) {
+                        continue;
+                    }
                     let header = self.service.header_without_revision();
                     self.encoding = Some((Encoding::new(lazy, header), sent, Duration::ZERO));
                 }
                 status = self.end.wait() => return Err(status),
+                status = &mut self.diverted => return Err(status),
             }
         }
     }

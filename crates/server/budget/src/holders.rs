@@ -52,6 +52,7 @@ struct Holdings {
     transferred: AtomicUsize,
     is_evicted: AtomicBool,
     evicted: Notify,
+    dismissed: Notify,
 }
 
 /// Evicts the connections that have been stalled for longest, while memory is short. Clones share
@@ -84,6 +85,16 @@ impl Holder {
     #[must_use]
     pub fn memory(&self) -> &Memory {
         &self.0.memory
+    }
+
+    /// Asks for an orderly end of the connection. Unlike an eviction, that ends no request.
+    pub fn dismiss(&self) {
+        self.0.dismissed.notify_one();
+    }
+
+    /// Waits for [`dismiss`](Self::dismiss). Only the connection's task may call this.
+    pub async fn dismissed(&self) {
+        self.0.dismissed.notified().await;
     }
 
     /// Counts bytes that wait for the client.
@@ -226,6 +237,7 @@ impl Reclaimer {
             transferred: AtomicUsize::new(0),
             is_evicted: AtomicBool::new(false),
             evicted: Notify::new(),
+            dismissed: Notify::new(),
         });
         self.all.holders.lock().push((Arc::downgrade(&holdings), 0));
         Holder(holdings)

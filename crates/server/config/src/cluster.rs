@@ -28,6 +28,8 @@ pub struct ClusterConfig {
     pub auto_promote_learners: bool,
     /// `--auto-repair`
     pub auto_repair: bool,
+    /// `--divert-clients`
+    pub divert_clients: bool,
     /// `--enable-console`
     pub enable_console: bool,
     /// `--enable-v2`: whether this member serves the v2 API. All members store its data.
@@ -83,6 +85,7 @@ impl ClusterConfig {
             allow_outdated_etcd: settings.bool("unsafe-allow-outdated-etcd"),
             auto_promote_learners: settings.bool("auto-promote-learners"),
             auto_repair: settings.bool("auto-repair"),
+            divert_clients: settings.bool("divert-clients"),
             enable_console: settings.bool("enable-console"),
             enable_v2: settings.bool("enable-v2"),
             force_new: settings.bool("force-new-cluster"),

@@ -113,7 +113,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 130] = [
+pub(crate) static FLAGS: [Flag; 131] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -416,6 +416,13 @@ pub(crate) static FLAGS: [Flag; 130] = [
         "etcd",
         Group::Tracing,
         "service.name attribute",
+    ),
+    ours(
+        "divert-clients",
+        SettingType::Bool,
+        "true",
+        Group::Member,
+        "send clients to other members while this one is cut off, behind, stalled or full",
     ),
     ours(
         "downgrade-check-time",

@@ -24,6 +24,7 @@ use crate::disks::{Defragmented, KeyspaceHash, Pace};
 use crate::error::{Error, StopReason};
 use crate::latest::LeaderStatus;
 use crate::monitoring::Metrics;
+use crate::requests::probes::Probes;
 use crate::requests::{LeaseKeys, Proposer, WatchStream};
 use crate::running::Running;
 
@@ -167,7 +168,16 @@ impl Handle {
             is_limited_learner: false,
             journal_refusal: if need.journal { self.journal_refusal() } else { None },
             // The leader is read only if it is needed, because that takes a lock.
-            lacks_leader: need.leader && self.leading().leadership.leader.is_none(),
+            lacks_leader: need.leader && self.0.latest.lacks_leader(),
+        }
+    }
+
+    /// Reports this member's fitness again and again, from when it is ready until it stops.
+    #[doc(hidden)]
+    pub async fn probe(&self, report: impl Fn(lifecycle::Fitness)) {
+        if self.ready().await.is_ok() {
+            let probes = Probes { requests: &self.0.requests, report };
+            self.0.shutdown.unless_stopped(probes.run()).await;
         }
     }
 

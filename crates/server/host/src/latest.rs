@@ -16,6 +16,7 @@ use state::Published;
 use tokio::sync::{Notify, watch};
 use tracing::info;
 use units::{NodeId, Term};
+use upkeep::question::ProbeReport;
 
 use self::history::History;
 pub(crate) use self::journal_health::{JournalAccess, JournalHealth};
@@ -42,6 +43,15 @@ impl LeaderStatus {
     }
 }
 
+/// What the member's own reads have shown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ProbeState {
+    /// The answer for peers.
+    pub(crate) report: ProbeReport,
+    /// Whether this member is a learner whose leader is gone.
+    pub(crate) has_lost_leader: bool,
+}
+
 /// The newest leader and the newest published state. Any thread can read them, and wait for their
 /// changes.
 pub(crate) struct Latest {
@@ -52,6 +62,7 @@ pub(crate) struct Latest {
     /// Whether that state is out of service. Each call reads this.
     is_out_of_service: AtomicBool,
     history: Mutex<History>,
+    pub(crate) probe: Mutex<ProbeState>,
     /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
     pub(crate) v2_changed: Notify,
     /// `None` if the member has no journal.
@@ -79,6 +90,7 @@ impl Latest {
             published,
             is_out_of_service,
             history: Mutex::new(history),
+            probe: Mutex::default(),
             v2_changed: Notify::new(),
             journal,
         }
@@ -131,6 +143,11 @@ impl Latest {
 
     pub(crate) fn leading(&self) -> LeaderStatus {
         *self.leading.borrow()
+    }
+
+    /// Whether this member knows no leader that works.
+    pub(crate) fn lacks_leader(&self) -> bool {
+        self.leading().leadership.leader.is_none() || self.probe.lock().has_lost_leader
     }
 
     /// Whether this member leads.

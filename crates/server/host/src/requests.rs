@@ -8,6 +8,7 @@ mod leases;
 mod members;
 mod open;
 pub(crate) mod own_proposals;
+pub(crate) mod probes;
 mod read_groups;
 mod registration;
 pub(crate) mod v2_expiry;

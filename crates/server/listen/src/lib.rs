@@ -27,6 +27,7 @@
 //! [`Bound`], then [`Listening::serve`].
 
 mod authority;
+mod closing;
 mod early;
 mod escaping;
 mod gathering;

@@ -1,7 +1,7 @@
 //! Serves connections, from their acceptance to their end.
 
 use std::convert::Infallible;
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::pin::pin;
@@ -25,6 +25,7 @@ use tower_service::Service;
 use urls::Urls;
 
 use crate::authority::{HEADERS_BYTES_MAX, Tolerant};
+use crate::closing::{evicted, in_order};
 use crate::early::{Starting, until_serving};
 use crate::escaping::Escaping;
 use crate::gathering::{Gathering, TURN_BYTES_MAX};
@@ -385,12 +386,11 @@ impl Endpoint {
             let unread = holder.clone().map(|one| Unread::new(one, options.stream_window_bytes));
             let streams = Streams::new(share).counting(unread);
             let builder = builder(&options, streams.clone());
-            let watcher = graceful.watcher();
             let _held = (worker, place, graceful.watcher());
             let connection = Connection {
                 builder,
                 streams,
-                watcher,
+                stop: stop.clone(),
                 holder,
                 starting: self.starting.clone(),
                 _held,
@@ -404,7 +404,7 @@ impl Endpoint {
                 }
                 Some(guard) => {
                     let admission = Admission { guard, encryption: self.encryption, from };
-                    let living = connection.admit(stream, admission, service.clone(), stop.clone());
+                    let living = connection.admit(stream, admission, service.clone());
                     connections.spawn_on(living, &runtime)
                 }
             };
@@ -454,7 +454,7 @@ struct Arrival {
 struct Connection {
     builder: auto::Builder<Streams>,
     streams: Streams,
-    watcher: Watcher,
+    stop: watch::Receiver<bool>,
     holder: Option<Holder>,
     starting: Option<Starting>,
     /// The connection's thread, its permit, and a value for which a stopping listener waits. All
@@ -477,7 +477,6 @@ impl Connection {
         stream: Stream,
         admission: Admission,
         service: impl Fn(Client, Option<Holder>) -> S,
-        mut stop: watch::Receiver<bool>,
     ) where
         S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
         S: Clone + Send + 'static,
@@ -485,6 +484,7 @@ impl Connection {
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
         let Admission { guard, encryption, from } = admission;
+        let mut stop = self.stop.clone();
         if encryption == Encryption::Optional {
             let uses_tls = tokio::select! {
                 uses_tls = stream.begins_with_tls() => uses_tls,
@@ -513,7 +513,7 @@ impl Connection {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let Self { mut builder, streams, watcher, holder, starting, _held } = self;
+        let Self { mut builder, streams, stop, holder, starting, _held } = self;
         let Some(stream) = until_serving(starting, stream).await else { return };
         let service = service(client, holder.clone());
         let outgoing = Gathering::new(stream).reporting_to(holder.clone());
@@ -527,12 +527,12 @@ impl Connection {
         let service = Limited::new(service, streams.share(), unread.clone());
         let service = TowerToHyperService::new(service);
         let report = || unread.as_deref().map_or(0, Unread::report);
-        let connection = builder.serve_connection_with_upgrades(stream, service);
-        let connection = watcher.watch(connection.into_owned());
         let charge = |holder: &Holder| holder.memory().charge(Purpose::Connection, 0);
         let (share, mut grant) =
             (streams.share(), holder.as_ref().map_or_else(Grant::default, charge));
         let served = {
+            let connection = pin!(builder.serve_connection_with_upgrades(stream, service));
+            let connection = in_order(connection, stop, holder.as_ref());
             let mut serving = pin!(outgoing.until_hangup(streams.serve(connection)));
             let charging = pin!(poll_fn(|context| {
                 let served = serving.as_mut().poll(context);
@@ -554,16 +554,6 @@ impl Connection {
         drop(builder);
         outgoing.closed().await;
     }
-}
-
-/// Waits until other clients need the memory that this connection's client does not free.
-async fn evicted(holder: Option<&Holder>) {
-    let Some(holder) = holder else { return pending().await };
-    holder.evicted().await;
-    tracing::warn!(
-        "memory-limit" = holder.memory().limit(),
-        "closed a stalled connection, because other clients need the memory that it holds"
-    );
 }
 
 /// Configures HTTP for a connection. The libraries' defaults protect a public web server from

@@ -52,6 +52,7 @@ impl Answers {
             Question::JournalFull(()) => {
                 Ok(Answer::JournalFull(self.latest.journal_refusal() == Some(FaultKind::Full)))
             }
+            Question::Probe(()) => Ok(Answer::Probe(self.latest.probe.lock().report.into())),
             _ => return self.ask_upkeep(|id| Event::Asked { id, question }).await.ok()?,
         };
         Some(answer.unwrap_or_else(Answer::from))

@@ -44,6 +44,7 @@ pub(super) fn api_of(
         .with_wait(wait);
     let api = if config.cluster.learner_serves { api.with_serving_learner() } else { api };
     let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };
+    let api = if config.cluster.divert_clients { api.with_diversion() } else { api };
     let settings = config.shared_settings();
     let api = api.with_metrics(move |page| {
         for (name, value) in &settings {

@@ -1,0 +1,128 @@
+//! Whether a member's clients would fare better at another member.
+//!
+//! A member makes a linearizable read of its own at short intervals: the *probe*. It is late if the
+//! member is cut off in any direction or is far behind, and if its disk is full or stalls. It is
+//! also late in an election, and while all members apply a long command. So a member asks its peers
+//! before it gives up its clients.
+
+use alloc::collections::BTreeMap;
+use core::time::Duration;
+
+use state::Members;
+use units::NodeId;
+use upkeep::question::ProbeReport;
+
+/// What a member's probes and peers say about it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fitness {
+    /// It serves, or no other member is likely to do better.
+    #[default]
+    Fit,
+    /// It refuses writes for lack of disk space, and another member has space.
+    LowOnSpace,
+    /// Its probe is late, and it reaches no quorum.
+    CutOff,
+    /// Its probe is late, although another member serves.
+    Behind,
+    /// Like [`Behind`](Self::Behind), and its disk is full. etcd would exit.
+    Full,
+}
+
+/// The answers of a member's peers. A peer that has not answered in time is missing.
+#[derive(Debug, Default)]
+pub struct PeerReports(pub BTreeMap<NodeId, ProbeReport>);
+
+impl Fitness {
+    /// Whether the member keeps up with its cluster.
+    #[must_use]
+    pub fn is_current(self) -> bool {
+        matches!(self, Self::Fit | Self::LowOnSpace)
+    }
+
+    /// What is wrong, for the log and the health pages.
+    #[must_use]
+    pub fn problem(self) -> Option<&'static str> {
+        match self {
+            Self::Fit => None,
+            Self::LowOnSpace => Some("this member is low on disk space"),
+            Self::CutOff => Some("this member reaches no quorum"),
+            Self::Behind => Some("this member is behind the others, or does not reach the leader"),
+            Self::Full => Some("this member's disk is full"),
+        }
+    }
+}
+
+impl PeerReports {
+    /// The fitness of the member `own`, whose probe has `waited` for an election timeout or longer.
+    #[must_use]
+    pub fn judge_late(
+        &self,
+        own: NodeId,
+        members: &Members,
+        waited: Duration,
+        election_timeout: Duration,
+    ) -> Fitness {
+        let any = |wanted| self.0.values().any(|report| *report == wanted);
+        if any(ProbeReport::Timely) || any(ProbeReport::LowOnSpace) {
+            return Fitness::Behind;
+        }
+        let may_be_election = waited < 2 * election_timeout;
+        let waits_too = |id| match self.0.get(&id) {
+            Some(ProbeReport::Unknown) => may_be_election,
+            report => id == own || report.is_some(),
+        };
+        if members.is_majority(waits_too) { Fitness::Fit } else { Fitness::CutOff }
+    }
+
+    /// The fitness of a member that is current, and is low on space.
+    #[must_use]
+    pub fn judge_low_on_space(&self) -> Fitness {
+        let has_space =
+            |one: &ProbeReport| matches!(one, ProbeReport::Timely | ProbeReport::Unknown);
+        if self.0.values().any(has_space) { Fitness::LowOnSpace } else { Fitness::Fit }
+    }
+
+    /// Whether this leader still has a quorum, as far as its report shows.
+    #[must_use]
+    pub fn confirms(&self, leader: NodeId) -> bool {
+        matches!(self.0.get(&leader), Some(ProbeReport::Timely | ProbeReport::LowOnSpace))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ProbeReport::{Late, LowOnSpace, Timely, Unknown};
+    use state::Member;
+
+    use super::*;
+
+    fn reports(of_peers: &[ProbeReport]) -> PeerReports {
+        PeerReports((2..).map(NodeId).zip(of_peers.iter().copied()).collect())
+    }
+
+    #[test]
+    fn a_late_member_keeps_its_clients_only_while_a_quorum_waits_with_it() {
+        for (voters, of_peers, waited_s, expected) in [
+            (3, &[][..], 1, Fitness::CutOff),
+            (3, &[Late], 9, Fitness::Fit),
+            (5, &[Late], 1, Fitness::CutOff),
+            (3, &[Late, Timely], 1, Fitness::Behind),
+            (3, &[LowOnSpace], 1, Fitness::Behind),
+            (3, &[Unknown], 1, Fitness::Fit),
+            (3, &[Unknown], 2, Fitness::CutOff),
+            (1, &[], 9, Fitness::Fit),
+        ] {
+            let mut members = Members::default();
+            members.current.extend((1..=voters).map(|id| (NodeId(id), Member::default())));
+            let [waited, election] = [waited_s, 1].map(Duration::from_secs);
+            let found = reports(of_peers).judge_late(NodeId(1), &members, waited, election);
+            assert_eq!(found, expected, "{voters} voters, {of_peers:?} after {waited:?}");
+        }
+    }
+
+    #[test]
+    fn writes_are_diverted_only_if_another_member_has_space() {
+        assert_eq!(reports(&[LowOnSpace, Late]).judge_low_on_space(), Fitness::Fit);
+        assert_eq!(reports(&[LowOnSpace, Timely]).judge_low_on_space(), Fitness::LowOnSpace);
+    }
+}

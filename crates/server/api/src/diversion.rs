@@ -1,0 +1,183 @@
+//! Sends clients to other members while this one is not [fit](Fitness).
+//!
+//! **A write is refused only before its handler runs**, so the client's next attempt cannot apply
+//! it twice. Reads that wait are refused too, and streams of watchers and keep-alives end.
+//!
+//! Go's client does not say whether it has another endpoint, and gives up after 100 attempts. So a
+//! call that keeps [returning](returns) is admitted, and waits as it would in etcd.
+
+pub(crate) mod demand;
+mod returns;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use lifecycle::Fitness;
+use metrics::Page;
+use parking_lot::Mutex;
+use proto::Method;
+use services::{Caller, Failover};
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+use tonic::Status;
+use tracing::{info, warn};
+
+use self::demand::Demand;
+use self::returns::{Attempt, Returns};
+use crate::error;
+
+/// A call that has returned for this long has no other endpoint. Go's client would have tried one
+/// by then. It is asked to connect anew, because a gateway or a load balancer may be in between.
+const DISMISSED_AFTER: Duration = Duration::from_millis(60);
+
+/// A call that has returned for this long is admitted. That leaves time for two new connections.
+const ADMITTED_AFTER: Duration = Duration::from_millis(500);
+
+/// The longest delay of a refusal. With the delays, a call is admitted at about its sixth attempt.
+const DELAY_MAX: Duration = Duration::from_millis(250);
+
+/// The longest life of a stream that keeps returning. It still ends, because the streams of one
+/// machine cannot be told apart, and this one may have another endpoint.
+const STREAM_LIFE_MAX: Duration = Duration::from_secs(5);
+
+/// Completes with the status that ends a stream.
+pub(crate) type Diverted = Pin<Box<dyn Future<Output = Status> + Send + Sync>>;
+
+/// The member's fitness, and the clients that it has sent away. The default is fit.
+#[derive(Default)]
+pub(crate) struct Diversion {
+    /// Whether the member is not fit. Each call reads this.
+    is_active: AtomicBool,
+    fitness: watch::Sender<Fitness>,
+    /// Wakes the reads that wait when the member stops being current.
+    fell_behind: Notify,
+    returns: Mutex<Returns>,
+    count: AtomicU64,
+}
+
+impl Diversion {
+    pub(crate) fn set(&self, fitness: Fitness) {
+        let former = self.fitness();
+        if fitness == former {
+            return;
+        }
+        self.is_active.store(fitness != Fitness::Fit, Ordering::Relaxed);
+        self.fitness.send_replace(fitness);
+        if former.is_current() && !fitness.is_current() {
+            self.fell_behind.notify_waiters();
+        }
+        if let Some(problem) = fitness.problem() {
+            warn!("reason" = problem, "sending clients to other members");
+        } else {
+            *self.returns.lock() = Returns::default();
+            info!("stopped sending clients away");
+        }
+    }
+
+    pub(crate) fn fitness(&self) -> Fitness {
+        *self.fitness.borrow()
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Fitness> {
+        self.fitness.subscribe()
+    }
+
+    pub(crate) fn show(&self, page: &mut Page) {
+        page.add("etcdd_diverting_clients", &[], self.fitness() != Fitness::Fit);
+        page.add("etcdd_diverted_total", &[], self.count.load(Ordering::Relaxed));
+    }
+
+    /// Whether [`admit`](Self::admit) must see the calls of this caller.
+    #[inline]
+    pub(crate) fn concerns(&self, caller: &Caller) -> bool {
+        caller.failover != Failover::Unknown && self.is_active.load(Ordering::Relaxed)
+    }
+
+    /// Refuses a call that has not begun, if another member would serve it better.
+    pub(crate) async fn admit(
+        &self,
+        method: Method,
+        caller: &Caller,
+        demand: Demand,
+    ) -> Result<(), Status> {
+        if demand.is_met_by(self.fitness()) {
+            return Ok(());
+        }
+        let age = self.age(Attempt::of_call(method, caller, demand.digest));
+        if age >= ADMITTED_AFTER {
+            return Ok(());
+        }
+        dismiss_if_stuck(caller, age);
+        if !age.is_zero() {
+            sleep(age.min(DELAY_MAX)).await;
+        }
+        Err(self.refusal())
+    }
+
+    /// Waits for a step of a call that only reads, unless the member falls behind meanwhile.
+    pub(crate) async fn read(
+        &self,
+        caller: &Caller,
+        step: impl Future<Output = Result<(), Status>>,
+    ) -> Result<(), Status> {
+        tokio::select! {
+            biased;
+            result = step => result,
+            () = self.fell_behind.notified(), if caller.failover != Failover::Unknown => {
+                Err(self.refusal())
+            }
+        }
+    }
+
+    /// The end of a stream that this caller opens. A client that may not resume it keeps it for as
+    /// long as it would with etcd.
+    pub(crate) fn end_of(self: &Arc<Self>, method: Method, caller: &Caller) -> Diverted {
+        let (this, caller) = (Arc::clone(self), caller.clone());
+        Box::pin(async move {
+            let (attempt, mut fitness) = (Attempt::of_stream(method, &caller), this.watch());
+            let must_end = |fitness: &Fitness| match caller.failover {
+                Failover::Unknown => *fitness == Fitness::Full,
+                _ => !fitness.is_current(),
+            };
+            loop {
+                fitness.wait_for(must_end).await.map(drop).expect("this future holds the sender");
+                let age = this.age(attempt);
+                let life = age.min(STREAM_LIFE_MAX);
+                this.returns.lock().expect(attempt, Instant::now() + life);
+                dismiss_if_stuck(&caller, age);
+                sleep(life).await;
+                if let Some(problem) =
+                    Some(this.fitness()).filter(must_end).and_then(Fitness::problem)
+                {
+                    this.count.fetch_add(1, Ordering::Relaxed);
+                    return Status::unavailable(format!("etcdd: {problem}; use another member"));
+                }
+            }
+        })
+    }
+
+    /// Whether this call probably resumes a stream that this member has ended.
+    pub(crate) fn is_resumption(&self, method: Method, caller: &Caller) -> bool {
+        matches!(method, Method::WatchWatch | Method::LeaseLeaseKeepAlive)
+            && self.concerns(caller)
+            && self.returns.lock().is_expected(Attempt::of_stream(method, caller), Instant::now())
+    }
+
+    fn age(&self, attempt: Attempt) -> Duration {
+        // An attempt that cannot be recorded could be refused for ever.
+        self.returns.lock().record(attempt, Instant::now()).unwrap_or(STREAM_LIFE_MAX)
+    }
+
+    fn refusal(&self) -> Status {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        error::diverted()
+    }
+}
+
+fn dismiss_if_stuck(caller: &Caller, age: Duration) {
+    if age >= DISMISSED_AFTER && caller.failover == Failover::NextEndpoint {
+        caller.connection.dismiss();
+    }
+}

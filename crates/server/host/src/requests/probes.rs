@@ -1,0 +1,115 @@
+//! Makes the probes and asks the questions from which [`Fitness`] follows.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lifecycle::{Fitness, PeerReports};
+use node::{Event, Intake, Ticket};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use transport::CallError;
+use upkeep::question::{Answer, ProbeReport, Question};
+
+use super::{Requests, reply};
+use crate::latest::ProbeState;
+
+/// The probes of one member.
+pub(crate) struct Probes<'a, R> {
+    pub(crate) requests: &'a Requests,
+    /// Takes each verdict.
+    pub(crate) report: R,
+}
+
+impl<R: Fn(Fitness)> Probes<'_, R> {
+    /// Probes until the future is dropped. With the election timeout E, a probe begins at most E/2
+    /// after a fault, and counts as late after E/4. So when one member has waited for E, all others
+    /// with the same cause know that they are late.
+    pub(crate) async fn run(&self) {
+        let (election, mut low_since) = (self.election_timeout(), None);
+        loop {
+            let (began, mut probe) = (Instant::now(), pin!(self.probe()));
+            if timeout(election / 4, &mut probe).await.is_err() {
+                self.requests.latest.probe.lock().report = ProbeReport::Late;
+                tokio::select! {
+                    biased;
+                    () = probe => {}
+                    () = self.judge_late(began) => {}
+                }
+                // A member that is still far behind must not win its clients back.
+                if began.elapsed() > election {
+                    continue;
+                }
+            }
+            let is_low = !self.requests.free_space.is_ample();
+            let report = if is_low { ProbeReport::LowOnSpace } else { ProbeReport::Timely };
+            *self.requests.latest.probe.lock() = ProbeState { report, has_lost_leader: false };
+            low_since = low_since.or(Some(began)).filter(|_| is_low);
+            let fitness = match low_since {
+                Some(since) if since.elapsed() >= election => {
+                    self.ask_peers().await.judge_low_on_space()
+                }
+                _ => Fitness::Fit,
+            };
+            (self.report)(fitness);
+            sleep_until(began + election / 2).await;
+        }
+    }
+
+    fn election_timeout(&self) -> Duration {
+        self.requests.config.consensus.election_timeout
+    }
+
+    /// Reads until that succeeds. These reads count neither in metrics nor as load.
+    async fn probe(&self) {
+        let Requests { config, ids, latest, .. } = self.requests;
+        while latest.peek(|state| state.members.current.len()) > 1 {
+            let ticket = Ticket(ids.draw());
+            let sent = self.requests.send(ticket, Event::Read { ticket });
+            if let Some(Ok(_)) = reply(sent, config.request_timeout).await {
+                return;
+            }
+            sleep(config.consensus.heartbeat).await;
+        }
+    }
+
+    /// Judges this member again and again, once its probe has waited for an election timeout.
+    async fn judge_late(&self, began: Instant) {
+        let Requests { free_space, latest, .. } = self.requests;
+        let (own, election) = (latest.identity.node, self.election_timeout());
+        sleep_until(began + election).await;
+        loop {
+            let reports = self.ask_peers().await;
+            let members = latest.peek(|state| Arc::clone(&state.members));
+            // A learner has no election timer, so consensus keeps its leader for ever.
+            let is_learner = members.current.get(&own).is_some_and(|member| member.is_learner);
+            let is_led = latest.leading().leadership.leader.is_some_and(|id| reports.confirms(id));
+            latest.probe.lock().has_lost_leader = is_learner && !is_led;
+            (self.report)(match reports.judge_late(own, &members, began.elapsed(), election) {
+                Fitness::Behind if free_space.intake() == Intake::Closed => Fitness::Full,
+                fitness => fitness,
+            });
+        }
+    }
+
+    /// Collects the answers that arrive within E/4. This always takes that long, so that the probe
+    /// can end after an election whose end a peer has seen first.
+    async fn ask_peers(&self) -> PeerReports {
+        let Requests { latest, peers, .. } = self.requests;
+        let members = latest.peek(|state| Arc::clone(&state.members));
+        let mut asking = JoinSet::new();
+        for &id in members.current.keys().filter(|id| **id != latest.identity.node) {
+            let peers = Arc::clone(peers);
+            asking.spawn(async move {
+                let answer = peers.call(id, Question::Probe(())).await.ok()?;
+                match answer.map(|bytes| Answer::from_wire(&bytes)) {
+                    Ok(Some(Answer::Probe(report))) => Some((id, report.try_into().ok()?)),
+                    Ok(_) | Err(CallError::NoAnswer) => Some((id, ProbeReport::Unknown)),
+                    Err(CallError::TimedOut | CallError::Unreachable) => None,
+                }
+            });
+        }
+        sleep(self.election_timeout() / 4).await;
+        PeerReports(std::iter::from_fn(|| asking.try_join_next()).flatten().flatten().collect())
+    }
+}

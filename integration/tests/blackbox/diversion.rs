@@ -1,0 +1,171 @@
+//! A member that cannot serve sends its clients to the others, and keeps those that have no other.
+
+use std::fs;
+use std::path::PathBuf;
+
+use integration::{
+    Cluster, Consistency, Etcdctl, Joining, Member, Missing, PATIENCE, Relay, Server, eventually,
+    skip,
+};
+use rustix::process::geteuid;
+
+use crate::disk_full::Disk;
+use crate::doctor::members::set_faults;
+use crate::migration::put;
+
+const DIVERTING: &str = "sending clients to other members";
+
+/// gRPC's answers to a health check.
+const SERVING: [u8; 2] = [8, 1];
+const NOT_SERVING: [u8; 2] = [8, 2];
+
+/// Three members. The first is a follower, and has a fault while the returned file exists.
+fn cluster_with(fault: &str, flags: &[&str]) -> (Cluster, PathBuf) {
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, flags);
+    let switch = cluster.path().join("fault");
+    set_faults(&mut cluster, 0, &[&format!("{fault}={}", switch.display())]);
+    cluster.start_all();
+    cluster.make_leader(1);
+    put(&cluster.members[0], "before");
+    (cluster, switch)
+}
+
+fn wait_for_health(member: &Member, wanted: [u8; 2]) {
+    eventually(PATIENCE, "the member's health", || {
+        match member.client().send("/grpc.health.v1.Health/Check", &[]) {
+            Ok(answer) if answer == wanted => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+}
+
+/// Writes and reads through clients that begin at any of their endpoints. No write is repeated.
+fn check_calls(etcdctl: &Etcdctl, prefix: &str) {
+    let etcdctl = etcdctl.clone().patient();
+    for key in (0..6).map(|number| format!("{prefix}/{number}")) {
+        etcdctl.run(&["put", &key, "value"]);
+        assert_eq!(etcdctl.json(&["get", &key])["kvs"][0]["version"], 1);
+    }
+}
+
+#[test]
+fn clients_leave_a_member_that_is_cut_off() {
+    let (mut cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
+    let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints(), &[]);
+    fs::write(&cut, "").expect("the folder is writable");
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    cluster.members[0].wait_for_log(&[DIVERTING, "reaches no quorum"]);
+    let (code, page) = cluster.members[0].client().page("readyz").expect("it answers");
+    assert!(code == 503 && page.contains("reaches no quorum"), "{page}");
+    for version in ["3.4.23", "3.5.1", "3.7"] {
+        check_calls(&cluster.etcdctl(version), version);
+    }
+    check_calls(&cluster.own_etcdctl(), "own");
+    check_calls(&cluster.own_etcdctl().to(std::slice::from_ref(&proxy.url)), "proxy");
+    fs::remove_file(&cut).expect("the file exists");
+    wait_for_health(&cluster.members[0], SERVING);
+    // A refused write that had been proposed would be applied now.
+    put(&cluster.members[0], "after");
+    let stored = cluster.own_etcdctl().json(&["get", "--prefix", "own/"]);
+    assert!((0..6).all(|position| stored["kvs"][position]["version"] == 1), "{stored}");
+}
+
+#[test]
+fn watchers_leave_a_member_whose_disk_stalls() {
+    let (cluster, stall) = cluster_with("FAULT_STALL_BY", &[]);
+    let (server, endpoints) = (Server::under_test(), cluster.endpoints());
+    // Each of these begins at its first endpoint.
+    let relays = [Relay::proxy(server, &endpoints, &[]), Relay::gateway(server, &endpoints, &[])];
+    let behind = |relay: &Relay| cluster.etcdctl("3.7").to(std::slice::from_ref(&relay.url));
+    let clients = [cluster.own_etcdctl(), behind(&relays[0]), behind(&relays[1])];
+    let watchers = clients.map(|one| one.spawn(&["watch", "--prefix", "", "--rev=1"]));
+    for watcher in &watchers {
+        watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    }
+    fs::write(&stall, "").expect("the folder is writable");
+    put(&cluster.members[1], "during");
+    for watcher in &watchers {
+        watcher.wait_for_line("during", PATIENCE).expect("the watcher moves");
+    }
+    check_calls(&cluster.own_etcdctl(), "own");
+}
+
+#[test]
+fn clients_leave_a_member_whose_disk_is_full() {
+    if !geteuid().is_root() {
+        return skip(Missing::Root);
+    }
+    let disk = Disk::new();
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    cluster.members[0].data_dir = disk.path().join("data");
+    cluster.start_all();
+    cluster.make_leader(1);
+    put(&cluster.members[0], "before");
+    let watcher = cluster.own_etcdctl().spawn(&["watch", "--prefix", "", "--rev=1"]);
+    watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    disk.fill();
+    cluster.members[0].wait_for_log(&[DIVERTING, "low on disk space"]);
+    check_calls(&cluster.own_etcdctl(), "low");
+    let alone = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]);
+    alone.wait_for_refusal(&["put", "a", "1"], "database space exceeded");
+    // This takes the space of the reserve, too.
+    disk.fill();
+    cluster.members[0].wait_for_log(&["disk is full"]);
+    put(&cluster.members[1], "during");
+    watcher.wait_for_line("during", PATIENCE).expect("the watcher moves");
+    check_calls(&cluster.etcdctl("3.7"), "full");
+}
+
+#[test]
+fn a_client_with_one_endpoint_waits_as_with_etcd() {
+    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).patient();
+    let watcher = etcdctl.spawn(&["watch", "before", "--rev=1"]);
+    watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    fs::write(&cut, "").expect("the folder is writable");
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    let [read, write] =
+        [&["get", "before"][..], &["put", "during", "1"]].map(|one| etcdctl.spawn(one));
+    etcdctl.run(&["endpoint", "status"]);
+    assert!(etcdctl.run(&["get", "--consistency=s", "before"]).contains("before"));
+    etcdctl.run(&["snapshot", "save", &cluster.path().join("saved").to_string_lossy()]);
+    watcher.wait_for_line("no leader", PATIENCE).expect("the watcher requires a leader");
+    // This is etcd's answer after 7 s, which is longer than 100 refused attempts would take.
+    read.wait_for_line("etcdserver: request timed out", PATIENCE).expect("the read is admitted");
+    fs::remove_file(&cut).expect("the file exists");
+    read.wait_for_line("before", PATIENCE).expect("the read succeeds");
+    eventually(PATIENCE, "etcd's outcome of the write", || {
+        let is_outcome = |line: &String| {
+            line == "OK" || line.starts_with("Error: etcdserver: request timed out")
+        };
+        if write.lines().iter().any(is_outcome) { Ok(()) } else { Err(write.tail(3)) }
+    });
+}
+
+#[test]
+fn a_flag_keeps_the_errors_of_etcd() {
+    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--divert-clients=false"]);
+    fs::write(&cut, "").expect("the folder is writable");
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).patient();
+    let read = etcdctl.spawn(&["get", "before"]);
+    read.wait_for_line("etcdserver: request timed out", PATIENCE).expect("the read waits");
+    assert!(!read.tail(usize::MAX).contains(proto::DIVERTED), "{}", read.tail(9));
+    wait_for_health(&cluster.members[0], SERVING);
+}
+
+#[test]
+fn a_replica_that_is_cut_off_has_no_leader() {
+    let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
+    let (replica, cut) = (cluster.add(Joining::AsLearner), cluster.path().join("cut"));
+    set_faults(&mut cluster, replica, &[&format!("FAULT_CUT_BY={}", cut.display())]);
+    cluster.members[replica].add_flag("--learner-serves".to_owned());
+    cluster.members[replica].start();
+    put(&cluster.members[replica], "before");
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[replica..]);
+    let watcher = etcdctl.spawn(&["watch", "before", "--rev=1"]);
+    watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    fs::write(&cut, "").expect("the folder is writable");
+    watcher.wait_for_line("no leader", PATIENCE).expect("the watcher requires a leader");
+    let read = cluster.members[replica].client().get("before", Consistency::Serializable);
+    assert!(matches!(read, Ok(Some(_))), "{read:?}");
+}
