@@ -9,6 +9,8 @@ use std::{env, thread};
 pub enum Missing {
     /// The permission to mount a file system.
     Root,
+    /// `/dev/fuse`, and the permission to mount a file system with it.
+    Fuse,
     /// A server with the RocksDB parts.
     Rocksdb,
     /// The server of an earlier release.
@@ -27,6 +29,7 @@ impl Missing {
     fn reason(self) -> &'static str {
         match self {
             Self::Root => "only root can mount a small disk: run the tests as root",
+            Self::Fuse => "power cuts need /dev/fuse, and root to mount with it",
             Self::Rocksdb => "the server has no RocksDB: run cargo xtask test --all-parts",
             Self::Release => "earlier releases are not built: run cargo xtask test --all-parts",
             Self::DiskStatistics => "the kernel has no statistics for the disk of /var/tmp",
@@ -39,7 +42,7 @@ impl Missing {
     /// CI can run in a container. jetcd needs a JDK and many downloads, and SeaweedFS needs
     /// conda-forge.
     fn is_expected_in_ci(self) -> bool {
-        matches!(self, Self::DiskStatistics | Self::Jetcd | Self::Seaweedfs)
+        matches!(self, Self::DiskStatistics | Self::Fuse | Self::Jetcd | Self::Seaweedfs)
     }
 }
 

@@ -24,14 +24,17 @@ const fn layer(
 }
 
 const UNITS: &str = "crates/core/units";
-/// The tests of every crate may use it.
 const HARNESS: &str = "crates/harness";
+const POWERCUT: &str = "crates/powercut";
+/// The tests of every crate may use these.
+const FOR_ALL_TESTS: [&str; 2] = [HARNESS, POWERCUT];
 
 /// The lowest layer comes first. To allow another dependency is a design decision: describe it in
 /// `ARCHITECTURE.md` first. Only `member` and `datadir` depend on the crates of parts, and `sim` on
 /// the parts that it runs.
 const LAYERS: &[Layer] = &[
     layer(HARNESS, &[], &[]),
+    layer(POWERCUT, &[], &[]),
     layer(UNITS, &[], &[]),
     layer("crates/release", &[], &[]),
     layer("crates/core/scheduler", &[UNITS], &[]),
@@ -680,11 +683,15 @@ const LAYERS: &[Layer] = &[
     ),
     // `tls` contains a certificate authority for tests.
     layer("integration", &[HARNESS, "crates/etcd/proto"], &["crates/etcd/tls"]),
+    layer("benches/nemesis", &[HARNESS, POWERCUT, "crates/etcd/tls", "integration"], &[]),
     // Its floor serves connections in the same way as a member.
     layer(
         "benches/load",
         &[
             HARNESS,
+            POWERCUT,
+            "benches/nemesis",
+            "crates/client/client",
             "crates/etcd/proto",
             "crates/etcd/tls",
             "crates/etcd/urls",
@@ -710,7 +717,7 @@ fn check_package(package: &Package, layers: &[Layer]) -> Vec<Complaint> {
         let name = dependency.name.as_str();
         let in_tests = dependency.kind == DependencyKind::Development;
         let known = layer.uses.contains(&name)
-            || in_tests && (name == HARNESS || layer.tests.contains(&name));
+            || in_tests && (FOR_ALL_TESTS.contains(&name) || layer.tests.contains(&name));
         // A crate may be its own development dependency, which turns features on for its tests.
         dependency.ours && !known && name != package.folder
     });

@@ -1,0 +1,147 @@
+//! The state of a disk: its files, its power, its faults and its recording.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use rustix::io::{Errno, Result};
+
+use crate::loss::{KILL_ONLY, Loss};
+use crate::names::Inode;
+use crate::tree::{ROOT, Tree};
+
+/// A member takes a disk of this size for an ample one.
+const CAPACITY_BYTES: u64 = 16 << 30;
+
+/// The calls that a fault affects. Each variant includes those before it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Calls {
+    /// Syncs of files and directories.
+    Syncs,
+    /// Also all changes of files and names.
+    Writes,
+    /// Also reads, unless the kernel answers them from its cache.
+    All,
+}
+
+/// The state of a disk at one moment, with its synced and its unsynced data. It displays that
+/// moment.
+#[derive(Clone)]
+pub struct Image {
+    /// The number of syncs that were complete.
+    pub syncs: u64,
+    /// The file or directory that was being synced, relative to the mount point.
+    pub syncing: Option<PathBuf>,
+    tree: Tree,
+}
+
+impl fmt::Display for Image {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.syncing {
+            Some(path) => write!(formatter, "sync {} (of /{})", self.syncs + 1, path.display()),
+            None => write!(formatter, "the end, after {} syncs", self.syncs),
+        }
+    }
+}
+
+/// Executes a call and answers it, or answers it with the error.
+type Call = Box<dyn FnOnce(Result<&mut Device>) + Send>;
+
+pub(crate) struct Device {
+    pub(crate) tree: Tree,
+    pub(crate) is_on: bool,
+    /// The names in the root that the kernel may still know from before a power cut.
+    pub(crate) stale_names: Vec<OsString>,
+    pub(crate) syncs: u64,
+    /// The number of syncs that succeed before the power is cut, and the seed.
+    pub(crate) planned_cut: Option<(u64, u64)>,
+    pub(crate) is_ignored: Box<dyn Fn(&Path) -> bool + Send>,
+    /// `None` unless the disk records.
+    pub(crate) images: Option<Vec<Image>>,
+    pub(crate) failing: Option<Calls>,
+    pub(crate) stalled: Option<Calls>,
+    /// The stalled calls, each with the id of the thread that waits for it.
+    pub(crate) waiting: Vec<(u32, Call)>,
+    pub(crate) capacity_bytes: u64,
+    /// The space that is taken without any file.
+    pub(crate) filler_bytes: u64,
+}
+
+impl Device {
+    pub(crate) fn new() -> Self {
+        Self {
+            tree: Tree::new(),
+            is_on: true,
+            stale_names: Vec::new(),
+            syncs: 0,
+            planned_cut: None,
+            is_ignored: Box::new(|_| false),
+            images: None,
+            failing: None,
+            stalled: None,
+            waiting: Vec::new(),
+            capacity_bytes: CAPACITY_BYTES,
+            filler_bytes: 0,
+        }
+    }
+
+    /// Executes, fails or stalls a call. `kind` is the first variant that includes it.
+    pub(crate) fn submit(&mut self, kind: Calls, thread: u32, call: Call) {
+        if !self.is_on || self.failing >= Some(kind) {
+            call(Err(Errno::IO));
+        } else if self.stalled >= Some(kind) {
+            self.waiting.push((thread, call));
+        } else {
+            call(Ok(self));
+        }
+    }
+
+    pub(crate) fn resume(&mut self) {
+        (self.failing, self.stalled) = (None, None);
+        for (thread, call) in std::mem::take(&mut self.waiting) {
+            self.submit(Calls::All, thread, call);
+        }
+    }
+
+    pub(crate) fn sync(&mut self, inode: Inode) -> Result<()> {
+        if let Some((_, seed)) = self.planned_cut.take_if(|(syncs, _)| *syncs == self.syncs) {
+            self.cut_power(seed);
+            return Err(Errno::IO);
+        }
+        let path = self.tree.names.path(inode);
+        let is_ignored = (self.is_ignored)(&path);
+        if let Some(mut images) = self.images.take() {
+            images.push(self.image(Some(path)));
+            self.images = Some(images);
+        }
+        self.syncs += 1;
+        if is_ignored { Ok(()) } else { self.tree.sync(inode) }
+    }
+
+    pub(crate) fn image(&self, syncing: Option<PathBuf>) -> Image {
+        Image { syncs: self.syncs, syncing, tree: self.tree.clone() }
+    }
+
+    pub(crate) fn cut_power(&mut self, seed: u64) {
+        self.load(&self.image(None), seed);
+    }
+
+    /// Turns the disk off, with what a power cut leaves of an image.
+    pub(crate) fn load(&mut self, image: &Image, seed: u64) {
+        self.is_on = false;
+        self.resume();
+        self.stale_names.extend(self.tree.names.entries(ROOT).map(|(name, _)| name.clone()));
+        match seed {
+            KILL_ONLY => self.tree.load_whole(&image.tree),
+            _ => self.tree.load(&image.tree, &mut Loss::new(seed)),
+        }
+    }
+
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.capacity_bytes.saturating_sub(self.filler_bytes + self.tree.used_bytes())
+    }
+
+    pub(crate) fn check_room(&self, bytes: u64) -> Result<()> {
+        if bytes > 0 && bytes > self.free_bytes() { Err(Errno::NOSPC) } else { Ok(()) }
+    }
+}

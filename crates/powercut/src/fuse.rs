@@ -1,0 +1,361 @@
+//! Answers the kernel's requests. The kernel itself keeps the locks on files.
+
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use fuser::{
+    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+};
+use parking_lot::Mutex;
+use rustix::fs::FallocateFlags;
+use rustix::io::{Errno, Result};
+
+use crate::device::{Calls, Device};
+use crate::file::{File, PAGE_BYTES};
+use crate::names::Inode;
+use crate::tree::Node;
+
+/// How long the kernel may cache names and attributes. Any time is correct, because all changes
+/// pass through the kernel, and a power cut replaces all inodes below the root.
+const CACHED: Duration = Duration::from_secs(60);
+const NAME_BYTES_MAX: u32 = 255;
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
+
+/// The entries that a directory had when it was opened, so that removals do not shift the others.
+type Listing = Vec<(OsString, FileAttr)>;
+
+pub(crate) struct Fuse {
+    device: Arc<Mutex<Device>>,
+    listings: Arc<Mutex<HashMap<u64, Listing>>>,
+}
+
+/// Submits a call to the device. `$work` returns a result, and `$answer` replies with its value.
+macro_rules! serve {
+    ($fuse:ident, $kind:ident, $request:ident, $reply:ident, $work:expr, $answer:expr) => {{
+        let call = move |device: Result<&mut Device>| match device.and_then($work) {
+            Ok(value) => $answer(value),
+            Err(error) => $reply.error(fuser::Errno::from_i32(error.raw_os_error())),
+        };
+        $fuse.device.lock().submit(Calls::$kind, $request.pid(), Box::new(call));
+    }};
+}
+
+impl Fuse {
+    pub(crate) fn new(device: Arc<Mutex<Device>>) -> Self {
+        Self { device, listings: Arc::default() }
+    }
+
+    fn close(&self, inode: INodeNo, reply: ReplyEmpty) {
+        // A power cut has closed all handles, and removed all inodes except the root.
+        if let Ok(node) = self.device.lock().tree.node(inode.0) {
+            node.handles = node.handles.saturating_sub(1);
+        }
+        reply.ok();
+    }
+}
+
+impl Filesystem for Fuse {
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let name = (parent.0, name.to_owned());
+        let find = move |device: &mut Device| attributes(device.tree.find(&name)?, device);
+        serve!(self, All, request, reply, find, |found| enter(reply, &found));
+    }
+
+    fn getattr(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        let find = move |device: &mut Device| attributes(inode.0, device);
+        serve!(self, All, request, reply, find, |found| reply.attr(&CACHED, &found));
+    }
+
+    fn setattr(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        mode: Option<u32>,
+        user: Option<u32>,
+        group: Option<u32>,
+        length: Option<u64>,
+        _: Option<TimeOrNow>,
+        _: Option<TimeOrNow>,
+        _: Option<SystemTime>,
+        _: Option<FileHandle>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<SystemTime>,
+        _: Option<BsdFileFlags>,
+        _: bool,
+        reply: ReplyAttr,
+    ) {
+        let change = move |device: &mut Device| {
+            let node = device.tree.node(inode.0)?;
+            node.mode = mode.unwrap_or(node.mode);
+            (node.user, node.group) = (user.unwrap_or(node.user), group.unwrap_or(node.group));
+            if let Some(length) = length {
+                device.tree.file_mut(inode.0)?.set_length(length);
+            }
+            attributes(inode.0, device)
+        };
+        serve!(self, Writes, request, reply, change, |new| reply.attr(&CACHED, &new));
+    }
+
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        owner: Owner,
+        reply: ReplyEntry,
+    ) {
+        let (name, node) =
+            ((parent.0, name.to_owned()), Node::new(None, mode, owner.uid, owner.gid));
+        let create = move |device: &mut Device| attributes(device.tree.create(name, node)?, device);
+        serve!(self, Writes, request, reply, create, |new| enter(reply, &new));
+    }
+
+    fn create(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        _: i32,
+        _: bool,
+        owner: Owner,
+        reply: ReplyCreate,
+    ) {
+        let name = (parent.0, name.to_owned());
+        let node =
+            Node { handles: 1, ..Node::new(Some(Arc::default()), mode, owner.uid, owner.gid) };
+        let create = move |device: &mut Device| attributes(device.tree.create(name, node)?, device);
+        serve!(self, Writes, request, reply, create, |new| {
+            reply.created(&CACHED, &new, Generation(0), FileHandle(0), FopenFlags::empty());
+        });
+    }
+
+    fn link(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        parent: INodeNo,
+        name: &OsStr,
+        reply: ReplyEntry,
+    ) {
+        let name = (parent.0, name.to_owned());
+        let link = move |device: &mut Device| attributes(device.tree.link(name, inode.0)?, device);
+        serve!(self, Writes, request, reply, link, |linked| enter(reply, &linked));
+    }
+
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let name = (parent.0, name.to_owned());
+        serve!(self, Writes, request, reply, |device| device.tree.remove(name), |()| reply.ok());
+    }
+
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.unlink(request, parent, name, reply);
+    }
+
+    fn rename(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        new_parent: INodeNo,
+        new_name: &OsStr,
+        flags: RenameFlags,
+        _: Option<Owner>,
+        reply: ReplyEmpty,
+    ) {
+        if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
+            return reply.error(fuser::Errno::EINVAL);
+        }
+        let (from, to) = ((parent.0, name.to_owned()), (new_parent.0, new_name.to_owned()));
+        let rename = move |device: &mut Device| device.tree.rename(from, to);
+        serve!(self, Writes, request, reply, rename, |()| reply.ok());
+    }
+
+    fn open(&self, request: &Request, inode: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+        let open =
+            move |device: &mut Device| device.tree.node(inode.0).map(|node| node.handles += 1);
+        let flags = FopenFlags::FOPEN_KEEP_CACHE;
+        serve!(self, All, request, reply, open, |()| reply.opened(FileHandle(0), flags));
+    }
+
+    fn release(
+        &self,
+        _: &Request,
+        inode: INodeNo,
+        _: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.close(inode, reply);
+    }
+
+    fn read(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        bytes_max: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        let read =
+            move |device: &mut Device| Ok(device.tree.file(inode.0)?.read(offset, bytes_max));
+        serve!(self, All, request, reply, read, |bytes: Vec<u8>| reply.data(&bytes));
+    }
+
+    fn write(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        bytes: &[u8],
+        _: WriteFlags,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        let bytes = bytes.to_vec();
+        let write = move |device: &mut Device| {
+            device.check_room(device.tree.file(inode.0)?.growth_bytes(offset, bytes.len()))?;
+            device.tree.file_mut(inode.0)?.write(offset, &bytes);
+            Ok(bytes.len() as u32)
+        };
+        serve!(self, Writes, request, reply, write, |count| reply.written(count));
+    }
+
+    fn fallocate(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        bytes: u64,
+        mode: i32,
+        reply: ReplyEmpty,
+    ) {
+        let (end, mode) = (offset + bytes, FallocateFlags::from_bits_retain(mode.cast_unsigned()));
+        let allocate = move |device: &mut Device| {
+            if !FallocateFlags::KEEP_SIZE.contains(mode) {
+                return Err(Errno::OPNOTSUPP);
+            }
+            device.check_room(end.saturating_sub(device.tree.file(inode.0)?.used_bytes()))?;
+            let file = device.tree.file_mut(inode.0)?;
+            file.reserve(end);
+            if mode.is_empty() {
+                file.extend(end);
+            }
+            Ok(())
+        };
+        serve!(self, Writes, request, reply, allocate, |()| reply.ok());
+    }
+
+    fn fsync(&self, request: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        serve!(self, Syncs, request, reply, |device| device.sync(inode.0), |()| reply.ok());
+    }
+
+    fn fsyncdir(
+        &self,
+        request: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        is_data_only: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.fsync(request, inode, handle, is_data_only, reply);
+    }
+
+    fn opendir(&self, request: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        let (listings, handle) = (Arc::clone(&self.listings), request.unique().0);
+        let open = move |device: &mut Device| {
+            device.tree.node(inode.0)?.handles += 1;
+            let entries = device.tree.names.entries(inode.0);
+            let entries: Vec<_> = entries.map(|(name, inode)| (name.clone(), inode)).collect();
+            entries
+                .into_iter()
+                .map(|(name, inode)| Ok((name, attributes(inode, device)?)))
+                .collect()
+        };
+        serve!(self, All, request, reply, open, |listing: Listing| {
+            listings.lock().insert(handle, listing);
+            reply.opened(FileHandle(handle), FopenFlags::empty());
+        });
+    }
+
+    fn readdir(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        for (next, (name, about)) in
+            (1..).zip(&self.listings.lock()[&handle.0]).skip(offset as usize)
+        {
+            let is_full = reply.add(about.ino, next, about.kind, name);
+            if is_full {
+                break;
+            }
+        }
+        reply.ok();
+    }
+
+    fn releasedir(
+        &self,
+        _: &Request,
+        inode: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
+        self.listings.lock().remove(&handle.0);
+        self.close(inode, reply);
+    }
+
+    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+        let device = self.device.lock();
+        let (all, free) = (device.capacity_bytes / PAGE_BYTES, device.free_bytes() / PAGE_BYTES);
+        let (inodes, page) = (u32::MAX.into(), PAGE_BYTES as u32);
+        reply.statfs(all, free, free, inodes, inodes, page, NAME_BYTES_MAX, page);
+    }
+}
+
+fn enter(reply: ReplyEntry, about: &FileAttr) {
+    reply.entry(&CACHED, about, Generation(0));
+}
+
+fn attributes(inode: Inode, device: &mut Device) -> Result<FileAttr> {
+    let node = device.tree.node(inode)?;
+    let file = node.file.as_deref();
+    Ok(FileAttr {
+        ino: INodeNo(inode),
+        size: file.map_or(0, File::length),
+        blocks: file.map_or(0, File::used_bytes) / BLOCK_BYTES,
+        atime: node.modified,
+        mtime: node.modified,
+        ctime: node.modified,
+        crtime: node.modified,
+        kind: if file.is_some() { FileType::RegularFile } else { FileType::Directory },
+        perm: (node.mode & 0o7777) as u16,
+        nlink: node.links,
+        uid: node.user,
+        gid: node.group,
+        rdev: 0,
+        blksize: PAGE_BYTES as u32,
+        flags: 0,
+    })
+}

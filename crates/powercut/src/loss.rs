@@ -1,0 +1,50 @@
+//! What a seed means.
+
+use fastrand::Rng;
+
+/// The seed of a power cut that loses everything that was not synced.
+pub const LOSE_ALL: u64 = 0;
+/// The seed of a power cut that keeps all names, and loses all unsynced content of files.
+pub const KEEP_NAMES: u64 = 1;
+/// The seed that stands for a killed process instead of a power cut. Nothing is lost, but unsynced
+/// data stays unsynced, so the next power cut can lose it.
+pub const KILL_ONLY: u64 = u64::MAX;
+
+/// The decisions of one power cut.
+pub(crate) struct Loss {
+    random: Rng,
+    /// The probability that a change of names survives.
+    names: f32,
+    /// The probabilities that a page survives. Each file draws one of them.
+    pages: &'static [f32],
+}
+
+impl Loss {
+    pub(crate) fn new(seed: u64) -> Self {
+        let mut random = Rng::with_seed(seed);
+        let (names, pages): (_, &[_]) = match seed {
+            LOSE_ALL => (0.0, &[0.0]),
+            KEEP_NAMES => (1.0, &[0.0]),
+            _ => ([0.2, 0.5, 0.8, 1.0][random.usize(..4)], &[0.0, 0.5, 0.9, 1.0]),
+        };
+        Self { random, names, pages }
+    }
+
+    pub(crate) fn keeps_name(&mut self) -> bool {
+        self.happens(self.names)
+    }
+
+    /// The probability that a page of the next file survives.
+    pub(crate) fn share_of_pages(&mut self) -> f32 {
+        self.pages[self.random.usize(..self.pages.len())]
+    }
+
+    pub(crate) fn happens(&mut self, probability: f32) -> bool {
+        self.random.f32() < probability
+    }
+
+    /// How many of some ordered changes survive.
+    pub(crate) fn prefix(&mut self, changes: usize) -> usize {
+        if self.random.bool() { changes } else { self.random.usize(..=changes) }
+    }
+}
