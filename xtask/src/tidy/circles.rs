@@ -38,7 +38,7 @@ const RECORDED: &[(&str, usize)] = &[
     ("crates/server/datadir", 9),
     ("crates/server/metrics", 2),
     ("crates/sim", 21),
-    ("crates/storage/home", 6),
+    ("crates/storage/home", 2),
     ("crates/transport/links", 4),
 ];
 

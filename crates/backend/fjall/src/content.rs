@@ -97,6 +97,9 @@ impl home::Content for Content {
         for tree in 0..=1 {
             check_list(&files.join(format!("keyspaces/{tree}")))?;
         }
+        // The last process may have ended before its list of files was durable. It must be, before
+        // `fjall` removes the files of an older one.
+        sync_below(&files)?;
         let (database, keyspace) = open(&files, options)?;
         let count = catch_damage(&files, || {
             let count = keyspace.get(BatchCounter::COUNT);

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -105,6 +106,10 @@ impl Name {
         match catch_damage(recover) {
             Ok(Ok(table)) if table.id() == self.id => Ok(File(Arc::new((table, self)))),
             Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),
+            // The tree seeks to the trailer, which lies before the beginning of such a file.
+            Ok(Err(lsm_tree::Error::Io(error))) if error.kind() == ErrorKind::InvalidInput => {
+                Err(fault::corrupt(&path, "it is too short"))
+            }
             Ok(Err(lsm_tree::Error::Io(error))) if !is_damage(&error) => {
                 Err(home::Fault::reading(&path, &error).into())
             }

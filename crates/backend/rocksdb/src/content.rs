@@ -46,7 +46,11 @@ impl Options {
     pub const USUAL: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
 
     fn of_rocksdb(&self) -> rocksdb::Options {
-        let mut options = store_rocksdb::options();
+        // Each journal then describes the end of the one before it. Otherwise a power failure could
+        // keep the beginning of a new journal and lose the end of the old one without notice.
+        let checked =
+            store_rocksdb::options().get_options_from_string("track_and_verify_wals=true");
+        let mut options = checked.expect("the linked RocksDB has this option");
         options.set_write_buffer_size(self.memtable_bytes);
         options.set_max_write_buffer_number(MEMTABLES);
         options.set_target_file_size_base(self.memtable_bytes as u64);

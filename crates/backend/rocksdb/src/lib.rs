@@ -26,6 +26,8 @@
 //!   or not at all.
 //! - If synced batches are missing, the engine is damaged and does not open. This check is
 //!   necessary because RocksDB silently drops everything after an unreadable place in the journal.
+//! - A journal is read only if the one before it is complete (`track_and_verify_wals`). So a power
+//!   failure loses no batch in the middle.
 //! - A replacement is written without a journal, and it is durable before it becomes the current
 //!   content.
 //! - Memory is limited to the cache, which also contains indexes and filters, and four memtables.
@@ -35,12 +37,6 @@
 //! - RocksDB is written in C++; see [`store_rocksdb`].
 //! - Batches stay in the memory of the process until the next sync. So a process that is killed may
 //!   lose more unsynced batches than with other engines.
-//! - RocksDB does not check whether a journal is complete before it reads the next one. So batches
-//!   in the middle can be missing unnoticed. This happens if the power fails after a memtable was
-//!   replaced, before the next sync and before the memtable's file is durable, and if the disk has
-//!   the beginning of the new journal but not the end of the old one. RocksDB has a check for this
-//!   (`track_and_verify_wals`), but its Rust bindings do not support it yet. A process that is
-//!   killed loses no batch in the middle.
 //! - If a write or a sync finds no disk space, the engine stops. Only a replacement returns
 //!   [`Fault::Full`](backend::Fault::Full). If RocksDB cannot write a file in the background, the
 //!   engine stops at the next write.

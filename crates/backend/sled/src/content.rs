@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backend::flat::Within;
+use backend::flat::{Changes, Within};
 use backend::{Batch, Records, Stats, View};
 use home::{BatchCounter, ContentDir, Fault, HomeKind, catch_damage, sync_below};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -72,7 +72,7 @@ impl home::Content for Content {
         records: &mut dyn Records,
     ) -> Result<Self, backend::Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
-        let store = Store::open(&place.path().join(FILES), cache_bytes)?;
+        let store = Store::open(&place.path().join(FILES), cache_bytes, BatchCounter::COUNT)?;
         fill(&store, &place, records)?;
         store.sync()?;
         sync_below(store.path())?;
@@ -84,7 +84,7 @@ impl home::Content for Content {
     fn open(place: ContentDir, options: &Options) -> Result<Self, Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheData } = *options;
         let mut books = BatchCounter::open(&place)?;
-        let store = Store::open(&place.path().join(FILES), cache_bytes)?;
+        let store = Store::open(&place.path().join(FILES), cache_bytes, BatchCounter::COUNT)?;
         let count = catch_damage(store.path(), || {
             let count = store.tree().get(BatchCounter::COUNT);
             count.map_err(|error| fault("reading", store.path(), &error))
@@ -106,7 +106,7 @@ impl home::Content for Content {
     fn write(&self, batch: Batch) -> Result<(), Fault> {
         let path = self.store.path();
         let failed = |error| fault("writing", path, &error);
-        let changes = BatchCounter::RECORDS.changes(batch, |within| self.keys(within))?;
+        let mut changes = BatchCounter::RECORDS.changes(batch, |within| self.keys(within))?;
         // The history stays locked until the whole batch is in the tree, so that no view sees half
         // of it.
         let mut history = self.history_mut();
@@ -116,15 +116,8 @@ impl home::Content for Content {
                     history.remember(key, self.store.tree().get(key).map_err(failed)?);
                 }
             }
-            let mut writes = sled::Batch::default();
-            writes.insert(BatchCounter::COUNT, &self.books.next());
-            for (key, value) in changes {
-                match value {
-                    Some(value) => writes.insert(key, &*value),
-                    None => writes.remove(key),
-                }
-            }
-            self.store.tree().apply_batch(writes).map_err(failed)?;
+            changes.insert(BatchCounter::COUNT.into(), Some(self.books.next().to_vec().into()));
+            self.store.apply(changes)?;
             self.books.wrote();
             history.advance();
             Ok(())
@@ -191,16 +184,17 @@ fn fill(
         place.check_room(SPARE_BYTES + WRITTEN_FACTOR * bytes as u64)?;
         store.apply(writes)
     };
-    let (mut writes, mut bytes) = (sled::Batch::default(), 0);
+    let (mut writes, mut bytes) = (Changes::new(), 0);
     let mut records = BatchCounter::RECORDS.ascending(records);
     while let Some((key, value)) = records.next()? {
         bytes += key.len() + value.len();
-        writes.insert(key, &*value);
+        writes.insert(key.to_vec(), Some(value));
         if bytes > CHUNK_BYTES {
             apply(std::mem::take(&mut writes), bytes)?;
             bytes = 0;
         }
     }
-    writes.insert(BatchCounter::COUNT, &BatchCounter::FIRST.to_be_bytes());
+    let first = BatchCounter::FIRST.to_be_bytes().to_vec();
+    writes.insert(BatchCounter::COUNT.into(), Some(first.into()));
     Ok(apply(writes, bytes)?)
 }

@@ -33,7 +33,7 @@
 //!   first incomplete fragment.
 //! - If synced batches are missing, the engine is damaged and does not open. This check is
 //!   necessary because `sled` silently drops everything after an unreadable place in its log, and
-//!   overwrites it.
+//!   overwrites it. The same holds if the records do not match their checksum ([`store_sled`]).
 //! - `sled` has no snapshots. A view consists of the number of a batch, and reads the old values of
 //!   later changes from memory.
 //!
@@ -60,8 +60,8 @@
 //! - A range is deleted key by key, in one batch with all its keys.
 //! - If a write or a sync finds no disk space, the engine stops. Only a replacement returns
 //!   [`Fault::Full`](backend::Fault::Full).
-//! - Opening the engine reads the log from `sled`'s last snapshot on. There is no limit on its
-//!   length.
+//! - Opening the engine reads the log from `sled`'s last snapshot on, and then all records. There
+//!   is no limit on their size.
 //!
 //! # What it does not know
 //!

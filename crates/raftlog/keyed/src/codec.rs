@@ -12,7 +12,8 @@ use bytes::Bytes;
 use raftlog::{Identity, Marker};
 use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
-pub(crate) const COUNT: &[u8] = b"count";
+/// The key of the number of the last group. Every group changes it.
+pub const COUNT: &[u8] = b"count";
 pub(crate) const HARD_STATE: &[u8] = b"hard-state";
 pub(crate) const IDENTITY: &[u8] = b"identity";
 pub(crate) const MARKER: &[u8] = b"marker";

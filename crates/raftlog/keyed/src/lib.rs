@@ -30,9 +30,9 @@
 //!
 //! - A fault that is found while the log is opened names the store's directory and has no offset,
 //!   because stores do not provide one.
-//! - The number of synced groups is written without a sync of its own, so that a group costs only
-//!   one sync. After a power failure, the number may be some seconds old, and the loss of later
-//!   groups then goes unnoticed.
+//! - If a store keeps its synced data, the number of synced groups is written without a sync of its
+//!   own, so that a group costs only one sync. After a power failure, the number may be some
+//!   seconds old. If the disk has also damaged later groups, their loss goes unnoticed.
 //! - Opening a log reads all entries to learn their terms, as in `raftlog-wal`.
 //!
 //! # What it does not know
@@ -54,5 +54,6 @@ mod store;
 #[cfg(feature = "testing")]
 pub mod testing;
 
+pub use codec::COUNT;
 pub use log::KeyedLog;
 pub use store::{Group, Key, Store, Visit};

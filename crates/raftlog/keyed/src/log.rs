@@ -169,7 +169,11 @@ impl<S: Store> KeyedLog<S> {
         self.last_write = Some(WriteCost { bytes, writing: None, syncing: began.elapsed() });
         // If the watermark were ahead of the store after a crash, the next start would report a
         // lost group.
-        self.watermark.note(count)?;
+        if S::CAN_LOSE_SYNCED_DATA {
+            self.watermark.raise(count)?;
+        } else {
+            self.watermark.note(count)?;
+        }
         self.count = count;
         self.changed = false;
         Ok(())

@@ -35,6 +35,10 @@ pub trait Store: Send + Sync + Sized + 'static {
     /// The owner of the directory, and the names in it.
     const KIND: HomeKind;
 
+    /// Whether a power failure can take groups from the store that were durable. The log then syncs
+    /// the number of groups after each one, so that it notices every such loss.
+    const CAN_LOSE_SYNCED_DATA: bool = false;
+
     /// Creates an empty store. Neither its files nor their names have to be durable.
     ///
     /// # Errors
@@ -42,7 +46,7 @@ pub trait Store: Send + Sync + Sized + 'static {
     /// A fault.
     fn create(directory: &Path, options: &Self::Options) -> Result<Self, Fault>;
 
-    /// Opens an existing store.
+    /// Opens an existing store. All groups that it shows are durable.
     ///
     /// # Errors
     ///

@@ -3,9 +3,12 @@
 //!
 //! ```text
 //! keyedlog::suite!(Store, options());
+//! keyedlog::power_cuts!(Store, options());
 //! ```
 //!
 //! A failed test panics.
+
+mod power_cuts;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,6 +19,8 @@ use tempfile::TempDir;
 use units::{ClusterId, Entry, EntryKind, Index, NodeId, Term};
 
 use crate::{KeyedLog, Store};
+
+pub use power_cuts::LogHistory;
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(2) };
 /// The last entry of a [`Filled`] log.
@@ -47,6 +52,32 @@ macro_rules! suite {
         #[test]
         fn damage_is_never_shown() {
             $crate::testing::damage_is_never_shown::<$store>(&$options);
+        }
+    };
+}
+
+/// A test that cuts the power at the syncs of a log. The calling crate must depend on `harness` and
+/// `powercut`.
+#[macro_export]
+macro_rules! power_cuts {
+    ($store:ty, $options:expr) => {
+        #[test]
+        fn power_cuts_lose_no_synced_group_without_notice() {
+            let Some(disk) = powercut::Disk::temporary() else {
+                return harness::skip(harness::Missing::Fuse);
+            };
+            let (path, syncs) = (disk.path().join("member/log"), || disk.syncs());
+            disk.record();
+            let history = $crate::testing::LogHistory::record::<$store>(&path, &$options, &syncs);
+            let crash = |log| disk.crash(powercut::LOSE_ALL, || drop(log));
+            let may_refuse = <$store as $crate::Store>::CAN_LOSE_SYNCED_DATA;
+            powercut::check_part(&disk, |cut| {
+                match history.check::<$store>(&path, &$options, cut.image.syncs, &crash) {
+                    Ok(()) => Ok(()),
+                    Err(raftlog::Fault::Corrupt { what, .. }) if may_refuse => Err(what),
+                    Err(fault) => panic!("{fault}"),
+                }
+            });
         }
     };
 }

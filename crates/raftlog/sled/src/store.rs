@@ -5,7 +5,6 @@ use std::path::Path;
 
 use home::{Fault, HomeKind, catch_damage};
 use keyedlog::{Group, Key, Visit};
-use sled::Batch;
 use store_sled::{Store, fault};
 
 /// The number of keys that are removed at once, because other operations wait for a batch.
@@ -47,13 +46,15 @@ impl keyedlog::Store for SledStore {
     const KIND: HomeKind =
         HomeKind { owner: "raftlog-sled", format: 2, marker: "log", content: "content" };
 
+    const CAN_LOSE_SYNCED_DATA: bool = true;
+
     fn create(directory: &Path, options: &Options) -> Result<Self, Fault> {
         Self::open(directory, options)
     }
 
     fn open(directory: &Path, options: &Options) -> Result<Self, Fault> {
         let Options { cache_bytes, power_failure: PowerFailure::MayCostTheLog } = *options;
-        Store::open(directory, cache_bytes).map(Self)
+        Store::open(directory, cache_bytes, keyedlog::COUNT).map(Self)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
@@ -69,23 +70,16 @@ impl keyedlog::Store for SledStore {
     }
 
     fn write(&self, group: Group) -> Result<(), Fault> {
-        let mut batch = Batch::default();
-        for key in group.gone.map_or_else(|| Ok(Vec::new()), |keys| self.keys(keys))? {
-            batch.remove(key);
-        }
-        for (key, value) in group.puts {
-            batch.insert(key, value);
-        }
-        self.0.apply(batch)?;
+        let gone = group.gone.map_or_else(|| Ok(Vec::new()), |keys| self.keys(keys))?;
+        let puts = group.puts.into_iter().map(|(key, value)| (key, Some(value)));
+        self.0.apply(gone.iter().map(removal).chain(puts).collect())?;
         self.0.sync()
     }
 
     fn remove(&self, keys: Range<Key>) -> Result<(), Fault> {
         // The keys ascend, so a crash between two chunks leaves no gap.
         for keys in self.keys(keys)?.chunks(CHUNK) {
-            let mut batch = Batch::default();
-            keys.iter().for_each(|key| batch.remove(key));
-            self.0.apply(batch)?;
+            self.0.apply(keys.iter().map(removal).collect())?;
         }
         Ok(())
     }
@@ -100,4 +94,8 @@ impl SledStore {
         let path = self.0.path();
         catch_damage(path, || read().map_err(|error| fault("reading", path, &error)))
     }
+}
+
+fn removal(key: &sled::IVec) -> (Vec<u8>, Option<Vec<u8>>) {
+    (key.to_vec(), None)
 }

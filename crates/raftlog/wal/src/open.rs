@@ -140,6 +140,10 @@ impl End {
 }
 
 fn remove_leftovers(directory: &Directory, stale: &[Name]) -> Result<(), Fault> {
+    if !stale.is_empty() {
+        // The last process may have ended before the name of their successor was durable.
+        directory.sync()?;
+    }
     for name in stale {
         directory.remove(&name.to_string())?;
     }

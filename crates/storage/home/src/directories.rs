@@ -103,6 +103,29 @@ pub fn sync_below(directory: &Path) -> Result<(), Fault> {
     sync_directory(directory)
 }
 
+/// Makes the name of a directory durable, and those of the directories above it in its file system.
+/// Any of them may be new, and the process that has created it may not have synced it.
+///
+/// # Errors
+///
+/// As [`sync_names`].
+pub fn sync_ancestors(directory: &Path) -> io::Result<()> {
+    let directory = match Path::new(".").join(directory).canonicalize() {
+        // A process may lack access to the directories above its current one.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => directory.to_owned(),
+        resolved => resolved?,
+    };
+    let device = |path: &Path| Path::new(".").join(path).metadata().map(|about| about.dev());
+    let own = device(&directory)?;
+    for above in directory.ancestors().skip(1) {
+        if device(above)? != own {
+            break;
+        }
+        sync_names(above)?;
+    }
+    Ok(())
+}
+
 /// As [`sync_names`], with a fault that names the directory.
 ///
 /// # Errors

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::directories::{ContentDir, sync_directory};
+use crate::directories::{ContentDir, sync_ancestors, sync_directory};
 use crate::fault::Fault;
 use crate::lock::Lockable;
 
@@ -61,7 +61,7 @@ impl Home {
     /// [`Fault::Foreign`] if the directory belongs to something else, [`Fault::Locked`] if it is in
     /// use, [`Fault::Corrupt`] if its marker is damaged, [`Fault::Full`], [`Fault::Io`].
     pub fn open(path: &Path, kind: HomeKind) -> Result<Self, Fault> {
-        make_directory(path)?;
+        fs::create_dir_all(path).map_err(|error| Fault::io("creating", path, &error))?;
         // Check the owner before anything is changed. The marker is read again under the lock,
         // because another process may be creating it.
         kind.read_marker(path)?;
@@ -75,11 +75,13 @@ impl Home {
         let content = kind.read_marker(path)?;
         let this = Self { kind, path: path.into(), content: content.unwrap_or(0), _lock: lock };
         if content.is_none() {
+            // This comes first, so that a marker shows that the directory's name is durable.
+            sync_ancestors(path).map_err(|error| Fault::io("syncing the path of", path, &error))?;
             this.write_marker(0)?;
-            // The process that created the directory may have crashed before it synced the parent.
-            if let Some(parent) = path.parent() {
-                sync_directory(parent)?;
-            }
+        } else {
+            // The last process may have ended before its marker was durable. A power failure would
+            // then return to the former content.
+            sync_directory(path)?;
         }
         this.remove_leftovers()?;
         Ok(this)
@@ -210,25 +212,6 @@ impl HomeKind {
 /// Appends the checksum to the text of a marker.
 fn sealed(body: &str) -> String {
     format!("{body}sum {:016x}\n", xxh3_64(body.as_bytes()))
-}
-
-/// Creates a directory and its missing parents, from the top down. Each name is durable before
-/// anything is created below it.
-fn make_directory(path: &Path) -> Result<(), Fault> {
-    let missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
-    let missing: Vec<_> = path.ancestors().take_while(missing).collect();
-    for directory in missing.into_iter().rev() {
-        match fs::create_dir(directory) {
-            Ok(()) => {}
-            // Another process created it in the meantime.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(Fault::io("creating", directory, &error)),
-        }
-        if let Some(parent) = directory.parent() {
-            sync_directory(parent)?;
-        }
-    }
-    Ok(())
 }
 
 fn names(directory: &Path) -> Result<Vec<String>, Fault> {

@@ -54,7 +54,7 @@ mod tidier;
 mod watermark;
 
 pub use books::BatchCounter;
-pub use directories::{ContentDir, sync_below, sync_directory, sync_names};
+pub use directories::{ContentDir, sync_ancestors, sync_below, sync_directory, sync_names};
 pub use engine::{Content, Engine};
 pub use fault::{Fault, catch_damage, is_damage};
 pub use freeing::{LastName, free_gradually, pace_freeing};

@@ -4,6 +4,7 @@
 //! backend::suite!(Subject::new(open));
 //! home::killed_processes!(open);      processes that are killed while they write and replace
 //! home::full_disks!(open);            disks that are really full
+//! home::power_cuts!(open, may_refuse: false);   a power cut at every sync
 //! home::contents!(open);              contents that are replaced while views read them
 //! ```
 //!
@@ -14,11 +15,8 @@ mod copies;
 #[cfg(target_os = "linux")]
 mod full_disks;
 mod killed;
+mod power_cuts;
 mod subject;
-
-use std::path::Path;
-
-use backend::{Backend, Fault};
 
 pub use contents::{
     RECORDS, a_replaced_content_stays_for_its_views_and_goes_with_them,
@@ -35,10 +33,8 @@ pub use killed::{
     a_killed_defragmentation_loses_nothing, a_killed_process_leaves_a_prefix,
     a_killed_process_leaves_the_old_content_or_the_new,
 };
-pub use subject::Subject;
-
-/// Opens an engine in a directory.
-pub type Open<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Backend>, Fault>;
+pub use power_cuts::{EngineHistory, noise};
+pub use subject::{Open, Subject};
 
 /// Tests with processes that are killed. They need a module of their own at the top of a test
 /// binary.
@@ -82,6 +78,32 @@ macro_rules! full_disks {
                 }
             }
         )+
+    };
+}
+
+/// A test that cuts the power at the syncs of an engine. `may_refuse` says whether the engine may
+/// report damage afterwards. The calling crate must depend on `harness` and `powercut`.
+#[macro_export]
+macro_rules! power_cuts {
+    ($open:expr, may_refuse: $may_refuse:expr) => {
+        #[test]
+        fn power_cuts_lose_no_synced_batch_without_notice() {
+            let Some(disk) = powercut::Disk::temporary() else {
+                return harness::skip(harness::Missing::Fuse);
+            };
+            let directory = disk.path().join("member/engine");
+            disk.record();
+            let syncs = || disk.syncs();
+            let history = $crate::testing::EngineHistory::record(&$open, &directory, &syncs);
+            let crash = |engine| disk.crash(powercut::LOSE_ALL, || drop(engine));
+            powercut::check_part(&disk, |cut| {
+                match history.check(&$open, &directory, cut.image.syncs, &crash) {
+                    Ok(()) => Ok(()),
+                    Err(backend::Fault::Corrupt { what, .. }) if $may_refuse => Err(what),
+                    Err(fault) => panic!("{fault}"),
+                }
+            });
+        }
     };
 }
 

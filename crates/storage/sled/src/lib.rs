@@ -5,6 +5,8 @@
 //!
 //! - [`Store::sync`] hands everything to the disk that was written before, including large values,
 //!   which `sled` itself does not sync.
+//! - A database opens only if its records are those after some batch. Each batch contains a
+//!   checksum of all records, and [`Store::open`] reads all of them.
 //! - After a [`Store`] has been dropped, its database can be opened again.
 //!
 //! # Known limits
@@ -23,6 +25,7 @@
 //!
 //! [`Store`].
 
+mod checksum;
 mod store;
 
 pub use store::{Store, fault};

@@ -1,6 +1,6 @@
 //! An open database, and the conversion of its errors.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 use home::{Fault, Lockable, catch_damage, is_damage, sync_directory};
 use parking_lot::Mutex;
 use sled::{Batch, Config, Db, Error, Tree};
+
+use crate::checksum::{self, Checksum};
 
 /// The file with `sled`'s log. `sled` also locks it.
 const LOG: &str = "db";
@@ -31,15 +33,17 @@ pub struct Store {
     path: PathBuf,
     /// The large values that are known to be durable. They never change.
     durable: Mutex<HashSet<OsString>>,
+    checksum: Mutex<Checksum>,
 }
 
 impl Store {
-    /// Opens a database, or creates an empty one if there is none.
+    /// Opens a database, or creates an empty one if there is none. Its content is then verified and
+    /// durable. `counter` is the key of a record that counts the batches.
     ///
     /// # Errors
     ///
     /// [`Fault::Locked`] if it is in use, [`Fault::Corrupt`] if it cannot be read, [`Fault::Io`].
-    pub fn open(path: &Path, cache_bytes: u64) -> Result<Self, Fault> {
+    pub fn open(path: &Path, cache_bytes: u64, counter: &'static [u8]) -> Result<Self, Fault> {
         let database = catch_damage(path, || {
             // The option turns off the thread that flushes periodically. Unsynced data may be lost
             // anyway, and on a full disk a failed flush would stop a database that is only read.
@@ -53,7 +57,14 @@ impl Store {
                 wait_until_closed(path);
             }
         })?;
-        Ok(Self { database: Some(database), path: path.into(), durable: Mutex::default() })
+        let (durable, checksum) = (Mutex::default(), Mutex::new(Checksum::new(counter)));
+        let this = Self { database: Some(database), path: path.into(), durable, checksum };
+        catch_damage(path, || this.verify())?;
+        // The last process may have ended before its sync. And `sled` has replaced its snapshot
+        // without syncing the new name.
+        this.sync()?;
+        sync_directory(path)?;
+        Ok(this)
     }
 
     /// The directory.
@@ -69,15 +80,25 @@ impl Store {
         self.database.as_ref().expect("the database is open until `drop`")
     }
 
-    /// Writes a batch atomically.
+    /// Writes a batch atomically. A key without a value is removed.
     ///
     /// # Errors
     ///
     /// A fault. It is then unknown what was written.
-    pub fn apply(&self, batch: Batch) -> Result<(), Fault> {
+    pub fn apply(&self, changes: BTreeMap<Vec<u8>, Option<impl AsRef<[u8]>>>) -> Result<(), Fault> {
+        let failed = |error| fault("writing", &self.path, &error);
         catch_damage(&self.path, || {
-            let applied = self.tree().apply_batch(batch);
-            applied.map_err(|error| fault("writing", &self.path, &error))
+            let (mut batch, mut checksum) = (Batch::default(), self.checksum.lock());
+            for (key, value) in changes {
+                let value = value.as_ref().map(AsRef::as_ref);
+                checksum.change(&key, self.tree().get(&key).map_err(failed)?.as_deref(), value);
+                match value {
+                    Some(value) => batch.insert(key, value),
+                    None => batch.remove(key),
+                }
+            }
+            batch.insert(checksum::KEY, checksum.encode());
+            self.tree().apply_batch(batch).map_err(failed)
         })
     }
 
@@ -96,6 +117,19 @@ impl Store {
         let log = self.path.join(LOG);
         let synced = File::open(&log).and_then(|file| file.sync_data());
         synced.map_err(|error| Fault::io("syncing", &log, &error))
+    }
+
+    fn verify(&self) -> Result<(), Fault> {
+        let (mut checksum, mut stored) = (self.checksum.lock(), None);
+        for record in self.tree() {
+            let (key, value) = record.map_err(|error| fault("reading", &self.path, &error))?;
+            if key == checksum::KEY {
+                stored = Some(value);
+            } else {
+                checksum.change(&key, None, Some(&value));
+            }
+        }
+        stored.map_or(Ok(()), |stored| checksum.check(&self.path, &stored))
     }
 
     fn sync_blobs(&self) -> Result<(), Fault> {
@@ -162,5 +196,26 @@ pub fn fault(doing: &str, directory: &Path, error: &Error) -> Fault {
         }
         Error::Corruption { at: None, .. } => Fault::corrupt(directory, "it cannot be read"),
         other => Fault::corrupt(directory, other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outdated_record_is_damage_and_a_batch_of_an_earlier_release_is_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || Store::open(folder.path(), 1 << 20, b"count");
+        let batch = |number| ["count", "record"].map(|key| (key.into(), Some([number]))).into();
+        let store = open().unwrap();
+        store.apply(batch(1)).unwrap();
+        for key in ["count", "record"] {
+            store.tree().insert(key, &[2]).unwrap();
+        }
+        drop(store);
+        open().unwrap().apply(batch(3)).unwrap();
+        open().unwrap().tree().insert("record", &[2]).unwrap();
+        assert!(matches!(open(), Err(Fault::Corrupt { .. })));
     }
 }

@@ -107,6 +107,14 @@ fn a_fault_names_the_file() {
 }
 
 #[test]
+fn an_empty_file_is_damage() {
+    let (_holder, directory) = filled();
+    let victim = files(&directory.join("tree-1/tables")).remove(0);
+    fs::write(&victim, "").expect("the directory is the test's");
+    assert_eq!(corrupt_file(&directory), victim);
+}
+
+#[test]
 fn a_missing_file_is_damage() {
     let (_holder, directory) = filled();
     let tables = files(&directory.join("tree-1/tables"));

@@ -76,6 +76,11 @@ mod full_disks {
     home::full_disks!(open; a_replacement_without_room_leaves_the_old_content);
 }
 
+/// The power fails while the engine writes, syncs and replaces.
+mod power_cuts {
+    home::power_cuts!(crate::open_small, may_refuse: false);
+}
+
 /// Runs the contract's suite with so little memory that pages are constantly written.
 /// `engine/tests.rs` runs it on a disk whose power fails.
 mod suite {

@@ -14,11 +14,12 @@ fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     Ok(Box::new(SledBackend::open(directory, SMALL)?))
 }
 
-/// A process is killed while it writes, syncs, merges and replaces.
+/// The process is killed or the power fails while the engine writes, syncs, merges and replaces.
 mod crashes {
     use crate::open_small;
 
     home::killed_processes!(open_small);
+    home::power_cuts!(open_small, may_refuse: true);
 }
 
 /// Tests on a disk that is really full. It is a small file system in memory, if the test may mount

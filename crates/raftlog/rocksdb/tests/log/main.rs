@@ -52,4 +52,5 @@ mod suite {
     use crate::SMALL;
 
     keyedlog::suite!(RocksdbStore, SMALL);
+    keyedlog::power_cuts!(RocksdbStore, SMALL);
 }

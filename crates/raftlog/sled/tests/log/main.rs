@@ -47,4 +47,5 @@ mod suite {
     use crate::OPTIONS;
 
     keyedlog::suite!(SledStore, OPTIONS);
+    keyedlog::power_cuts!(SledStore, OPTIONS);
 }

@@ -7,6 +7,9 @@ use tempfile::TempDir;
 
 use super::crash;
 
+/// Opens an engine in a directory.
+pub type Open<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Backend>, Fault>;
+
 /// Opens engines in a directory of its own, one after the other.
 pub struct Subject {
     _holder: TempDir,

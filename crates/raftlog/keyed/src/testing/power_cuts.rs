@@ -1,0 +1,126 @@
+//! The work of a log whose disk records images, and what each image must contain.
+
+use std::path::Path;
+
+use home::testing::noise;
+use raftlog::{Fault, Identity, Marker, Opened, RaftLog};
+use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
+
+use crate::{KeyedLog, Store};
+
+const IDENTITY: Identity = Identity { node: NodeId(3), cluster: ClusterId(4) };
+/// With these numbers, a store writes several files, and uses the space of trimmed entries again.
+const STEPS: u64 = 60;
+const GROUP_ENTRIES: u64 = 24;
+
+/// The states that a log has had, each with the disk's number of syncs when it was acknowledged.
+pub struct LogHistory(Vec<(u64, State)>);
+
+#[derive(Clone, Default, PartialEq)]
+struct State {
+    hard_state: HardState,
+    marker: Marker,
+    /// The entries after the marker.
+    entries: Vec<Entry>,
+}
+
+impl LogHistory {
+    /// Creates a log, and lets it append, truncate, trim and install. `disk_syncs` returns the
+    /// number of syncs that the disk has completed.
+    pub fn record<S: Store>(
+        directory: &Path,
+        options: &S::Options,
+        disk_syncs: &dyn Fn() -> u64,
+    ) -> Self {
+        let mut log =
+            KeyedLog::<S>::create(directory, IDENTITY, options).expect("it is created").log;
+        let mut state = State::default();
+        let mut states = vec![(disk_syncs(), state.clone())];
+        for step in 1..=STEPS {
+            match step {
+                _ if step % 25 == 0 => state.install(&mut *log),
+                _ if step % 8 == 0 => state.trim(&mut *log),
+                _ => state.append(&mut *log),
+            }
+            states.push((disk_syncs(), state.clone()));
+        }
+        Self(states)
+    }
+
+    /// Checks a log whose disk has lost its power after this number of syncs. The log must have the
+    /// last acknowledged state or a later one. It must also keep that state and a further group
+    /// when `crash` ends it with another power cut.
+    ///
+    /// # Errors
+    ///
+    /// The log refuses to open.
+    pub fn check<S: Store>(
+        &self,
+        directory: &Path,
+        options: &S::Options,
+        disk_syncs: u64,
+        crash: &dyn Fn(Box<dyn RaftLog>),
+    ) -> Result<(), Fault> {
+        let synced = self.0.iter().rposition(|(syncs, _)| *syncs <= disk_syncs);
+        let open = || KeyedLog::<S>::open(directory, options);
+        let mut opened = if synced.is_some() || KeyedLog::<S>::exists(directory)? {
+            open()?
+        } else {
+            KeyedLog::<S>::create(directory, IDENTITY, options)?
+        };
+        let mut found = State::of(&opened);
+        let step = self.0.iter().rposition(|(_, state)| *state == found);
+        assert!(step.is_some() && step >= synced, "step {synced:?} was synced, {step:?} is left");
+        // A member acknowledges the entries that it finds, without writing them again.
+        crash(opened.log);
+        opened = open()?;
+        assert!(State::of(&opened) == found, "the state that was found was not durable");
+        found.append(&mut *opened.log);
+        crash(opened.log);
+        assert!(State::of(&open()?) == found, "the further group was not durable");
+        Ok(())
+    }
+}
+
+impl State {
+    fn of(opened: &Opened) -> Self {
+        let (reader, mut entries) = (opened.log.reader(), Vec::new());
+        let (first, last) = (opened.marker.position.index.next(), opened.last.index);
+        if first <= last {
+            entries = reader.read(first, last, usize::MAX).expect("a log that opens is readable");
+        }
+        Self { hard_state: opened.hard_state, marker: opened.marker.clone(), entries }
+    }
+
+    /// Replaces the uncommitted entries with a group of the next term, and commits most of it.
+    fn append(&mut self, log: &mut dyn RaftLog) {
+        let (term, commit) = (Term(self.hard_state.term.0 + 1), self.hard_state.commit.0);
+        let entry = |index| Entry {
+            kind: EntryKind::Normal,
+            term,
+            index: Index(index),
+            data: noise(index),
+        };
+        let group: Vec<_> = (commit + 1..=commit + GROUP_ENTRIES).map(entry).collect();
+        self.entries.retain(|entry| entry.index.0 <= commit);
+        let commit = Index(commit + GROUP_ENTRIES - 2);
+        self.hard_state = HardState { term, vote: Some(NodeId(term.0)), commit };
+        log.append(&group, Some(self.hard_state)).and_then(|()| log.sync()).expect("it is synced");
+        self.entries.extend(group);
+    }
+
+    fn trim(&mut self, log: &mut dyn RaftLog) {
+        let last =
+            self.entries.drain(..self.entries.len() / 2).next_back().expect("it has entries");
+        self.marker.position = Position { term: last.term, index: last.index };
+        log.trim(&self.marker).expect("it is trimmed");
+    }
+
+    fn install(&mut self, log: &mut dyn RaftLog) {
+        self.hard_state.commit.0 += GROUP_ENTRIES;
+        self.marker.position =
+            Position { term: self.hard_state.term, index: self.hard_state.commit };
+        self.entries.clear();
+        log.install(&self.marker).expect("it is installed");
+    }
+}

@@ -1,0 +1,48 @@
+//! A checksum of all records. After a power failure, `sled` can combine old and new pages, each
+//! with a valid checksum of its own.
+
+use std::path::Path;
+
+use home::Fault;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// The key of the checksum. It sorts before the records of engines and logs, so scans skip it.
+pub(crate) const KEY: &[u8] = b"checksum";
+
+/// The sum of the hashes of all records, so a change needs only the old and the new value.
+#[derive(Clone, Copy)]
+pub(crate) struct Checksum {
+    sum: u64,
+    /// The key of a record that counts the batches.
+    counter: &'static [u8],
+    /// The hash of that record. Releases up to 0.1.3 change the record without the checksum.
+    counter_hash: u64,
+}
+
+impl Checksum {
+    /// The checksum of an empty database.
+    pub(crate) fn new(counter: &'static [u8]) -> Self {
+        Self { sum: 0, counter, counter_hash: 0 }
+    }
+
+    pub(crate) fn change(&mut self, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
+        let hash = |value: &[u8]| xxh3_64_with_seed(value, xxh3_64(key));
+        let (old, new) = (old.map_or(0, hash), new.map_or(0, hash));
+        self.sum = self.sum.wrapping_sub(old).wrapping_add(new);
+        if key == self.counter {
+            self.counter_hash = new;
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        [self.counter_hash, self.sum].map(u64::to_be_bytes).concat()
+    }
+
+    /// Compares this checksum with the stored one, unless an earlier release has written since.
+    pub(crate) fn check(&self, directory: &Path, stored: &[u8]) -> Result<(), Fault> {
+        if stored.starts_with(&self.counter_hash.to_be_bytes()) && stored != self.encode() {
+            return Err(Fault::corrupt(directory, "its records do not match their checksum"));
+        }
+        Ok(())
+    }
+}
