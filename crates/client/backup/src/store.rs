@@ -95,8 +95,9 @@ impl Store {
         if !path.is_dir() {
             let created = DirBuilder::new().mode(0o700).create(path);
             created.map_err(Error::file("create the directory", path))?;
-            sync_parent(path)?;
         }
+        // An attempt that was killed, or the operator, may just have created the directory.
+        home::sync_ancestors(path).map_err(Error::file("fsync the path of", path))?;
         PendingFile::beside(&path.join("backup-next"))
     }
 
@@ -132,12 +133,15 @@ impl Store {
         Input::open(&path, name)
     }
 
-    /// Deletes a file if it exists.
+    /// Deletes a file if it exists. A power failure keeps the order of deletions.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
         match &self.0 {
             StoreLocation::Directory(path) => match fs::remove_file(path.join(name)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-                removed => removed.map_err(Error::file("remove", &path.join(name))),
+                removed => {
+                    removed.map_err(Error::file("remove", &path.join(name)))?;
+                    sync_parent(&path.join(name))
+                }
             },
             StoreLocation::Bucket(bucket) => bucket.delete(name).await,
         }

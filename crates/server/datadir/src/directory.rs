@@ -118,14 +118,18 @@ impl DataDir {
         if PartNames::read(&self.member)?.is_none() {
             // This folder comes first, because a lone placeholder counts as a failed restore.
             make(&self.spool, "cannot access the directory for snapshots")?;
+            sync_path(&self.spool)?;
             self.write_placeholder()?;
         }
         // The note comes before any data, because data without a note counts as that of `wal` and
         // `lsm`.
         chosen.names.write(&self.member)?;
         // The log creates its own directory, so only the one above it is made here.
-        let parent = self.log.parent();
-        parent.map_or(Ok(()), |parent| make(parent, "cannot access the directory of the log"))
+        let Some(parent) = self.log.parent().filter(|parent| *parent != self.member) else {
+            return Ok(());
+        };
+        make(parent, "cannot access the directory of the log")?;
+        sync_path(parent)
     }
 
     /// Writes the file `member/snap/db`, unless it exists. Afterwards etcd refuses the directory,
@@ -165,6 +169,12 @@ fn make(dir: &Path, failure: &str) -> Result<(), Error> {
 /// Makes the names in a directory durable.
 pub(crate) fn sync(directory: &Path) -> Result<(), Error> {
     sync_directory(directory).map_err(|error| refused("syncing", directory, &error))
+}
+
+/// Makes the name of a directory durable, and those of the directories above it.
+pub(crate) fn sync_path(directory: &Path) -> Result<(), Error> {
+    home::sync_ancestors(directory)
+        .map_err(|error| refused("syncing the path of", directory, &error))
 }
 
 pub(crate) fn refused(doing: &str, dir: &Path, error: &io::Error) -> Error {

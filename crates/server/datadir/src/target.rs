@@ -9,11 +9,13 @@ use std::path::{Path, PathBuf};
 use home::Lockable;
 
 use crate::Error;
-use crate::directory::{MODE, PartNames, refused, sync, write_placeholder};
+use crate::directory::{MODE, PartNames, refused, sync, sync_path, write_placeholder};
 
 /// The folder for temporary files. etcd does not know the note in an unfinished directory, but it
 /// refuses a directory that has a folder of this name beside `member`.
 const SCRATCH: &str = "proxy";
+/// The name of that folder while it is removed from a finished directory for etcd.
+const DISCARDED: &str = "proxy.tmp";
 
 /// A new data directory.
 pub(crate) struct Target {
@@ -34,7 +36,9 @@ impl Target {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
             entries => entries.map_err(|error| refused("reading", root, &error))?,
         };
-        let is_interrupted = PartNames::is_unfinished(&root.join("member"));
+        let scratch = root.join(SCRATCH);
+        let is_interrupted = PartNames::is_unfinished(&root.join("member"))
+            || PartNames::is_noted(&scratch) && PartNames::is_unfinished(&scratch);
         let is_ours =
             |entry: fs::DirEntry| ["member", SCRATCH].iter().any(|name| entry.file_name() == *name);
         Ok(entries.all(|entry| is_interrupted && entry.is_ok_and(is_ours)))
@@ -59,9 +63,11 @@ impl Target {
         let target = Self { root: root.to_owned(), member, scratch, existed, _lock: lock };
         target.undo_on_error(|| {
             make(&target.member)?;
-            target.clear()?;
+            sync_path(&target.member)?;
             PartNames::begin(&target.member)?;
-            make(&target.scratch)
+            target.clear()?;
+            // etcd must refuse the directory before it has any data.
+            make(&target.scratch).and_then(|()| sync(root))
         })?;
         Ok(target)
     }
@@ -83,7 +89,7 @@ impl Target {
     /// Marks the directory as finished and written by these parts.
     pub(crate) fn finish(&self, names: &PartNames) -> Result<(), Error> {
         write_placeholder(&self.member)?;
-        self.remove_scratch()?;
+        self.remove_durably(&self.scratch)?;
         names.finish(&self.member)
     }
 
@@ -91,21 +97,26 @@ impl Target {
     pub(crate) fn finish_for_etcd(&self) -> Result<(), Error> {
         // Removing the copies takes long, and a later attempt needs the note if it is interrupted.
         remove_folders(&self.scratch)?;
-        // The note goes next. Otherwise etcd could use a directory that a later attempt removes.
-        PartNames::withdraw(&self.member)?;
-        self.remove_scratch()
+        // One rename takes away both the folder that stops etcd, and the note that lets a later
+        // attempt remove the data.
+        PartNames::move_to(&self.member, &self.scratch)?;
+        let discarded = self.root.join(DISCARDED);
+        let renamed = fs::rename(&self.scratch, &discarded);
+        renamed.map_err(|error| refused("renaming", &self.scratch, &error))?;
+        sync(&self.root)?;
+        self.remove_durably(&discarded)
     }
 
-    fn remove_scratch(&self) -> Result<(), Error> {
-        remove(&self.scratch)?;
-        // Servers trust a finished directory, so its own name must be durable too.
-        [Some(self.root.as_path()), parent(&self.root)].into_iter().flatten().try_for_each(sync)
+    fn remove_durably(&self, folder: &Path) -> Result<(), Error> {
+        remove(folder).and_then(|()| sync(&self.root))
     }
 
-    /// Removes all data. The note stays, so that a crash leaves a directory that is unfinished.
+    /// Removes all data durably. The note stays, so that a crash leaves a directory that is
+    /// unfinished.
     fn clear(&self) -> Result<(), Error> {
         remove_folders(&self.member)?;
-        remove(&self.scratch)
+        sync(&self.member)?;
+        self.remove_durably(&self.scratch)
     }
 }
 

@@ -145,6 +145,15 @@ impl PartNames {
         removed.map_err(|error| refused("removing", &path, &error))
     }
 
+    /// Moves the note to another folder, after all other names in the directory are durable.
+    pub(crate) fn move_to(member: &Path, folder: &Path) -> Result<(), Error> {
+        let path = member.join(FILE);
+        let moved = sync_directory(member)
+            .and_then(|()| fs::rename(&path, folder.join(FILE)))
+            .and_then(|()| [folder, member].into_iter().try_for_each(sync_directory));
+        moved.map_err(|error| refused("moving", &path, &error))
+    }
+
     fn text(&self) -> String {
         format!("{TITLE}\nraft-log={}\nbackend={}\n", self.log, self.engine)
     }
@@ -162,8 +171,9 @@ impl PartNames {
 
     fn put_down(&self, member: &Path, path: &Path) -> io::Result<()> {
         let making = put_beside(member, &self.text())?;
-        name(&making, path, |making, path| fs::hard_link(making, path))?;
-        sync_directory(member)
+        let named = name(&making, path, |making, path| fs::hard_link(making, path));
+        // An existing note needs this too, because its writer may have ended before its own sync.
+        sync_directory(member).and(named)
     }
 }
 

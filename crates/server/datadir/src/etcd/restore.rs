@@ -18,7 +18,7 @@ use super::database::{Database, NEWEST};
 use super::inspect::check_digest;
 use super::parallel::in_parallel;
 use crate::convert::{check_keeps, site};
-use crate::directory::{log_folder, refused};
+use crate::directory::{log_folder, refused, sync_path};
 use crate::progress::Tell;
 use crate::target::{Target, make, parent, remove};
 use crate::{ChosenStores, Error, Progress, log, machine};
@@ -123,7 +123,9 @@ impl Restore {
         backend.sync()?;
         let in_member = || target.member.join(log_folder(&chosen.names.log));
         let folder = self.wal_dir.clone().unwrap_or_else(in_member);
-        parent(&folder).map_or(Ok(()), make)?;
+        if let Some(above) = self.wal_dir.as_deref().and_then(parent) {
+            make(above).and_then(|()| sync_path(above))?;
+        }
         let mut opened = chosen.log.create(&site(&folder), identity)?;
         let state = HardState { term: FIRST_TERM, ..HardState::default() };
         // The log begins after the marker, so members that join later receive the whole state.

@@ -1,0 +1,140 @@
+//! A cluster on a disk that records, and the writes that it has acknowledged.
+
+use std::process::Command;
+
+use integration::{Cluster, Consistency, Member, PATIENCE, Server, eventually};
+use powercut::{Cut, Disk, LOSE_ALL, cuts};
+
+/// The number of power cuts that a scenario has passed, or its first failure.
+pub(super) type Outcome = Result<usize, String>;
+pub(super) type Check = Result<(), String>;
+
+/// Each power cut is followed by an election.
+const QUICK: [&str; 2] = ["--heartbeat-interval=100", "--election-timeout=500"];
+
+/// All members are on the same disk. A power cut thus returns all of them to the same moment, and
+/// none remembers a later acknowledgement of another one.
+pub(super) struct Site<'a> {
+    pub(super) cluster: Cluster,
+    pub(super) disk: &'a Disk,
+    /// Each key is its own value. The number is that of the disk's syncs after its put.
+    acknowledged: Vec<(String, u64)>,
+}
+
+impl<'a> Site<'a> {
+    pub(super) fn new(disk: &'a Disk, members: usize, flags: &[&str]) -> Self {
+        Self::of(Server::under_test(), disk, members, flags)
+    }
+
+    pub(super) fn of(server: &Server, disk: &'a Disk, members: usize, flags: &[&str]) -> Self {
+        let mut cluster = Cluster::prepare(server, members, &[&QUICK, flags].concat());
+        for member in &mut cluster.members {
+            member.data_dir = disk.path().join("lib").join(&member.name);
+        }
+        Self { cluster, disk, acknowledged: Vec::new() }
+    }
+
+    /// The first member. The power is cut at its syncs.
+    pub(super) fn member(&mut self) -> &mut Member {
+        &mut self.cluster.members[0]
+    }
+
+    /// Writes new keys through the first member that runs.
+    pub(super) fn write(&mut self, count: usize) {
+        let position = self.cluster.running()[0];
+        let mut client = self.cluster.members[position].client();
+        for _ in 0..count {
+            let key = format!("key/{}", self.acknowledged.len());
+            eventually(PATIENCE, "a put", || client.put(&key, &key));
+            self.acknowledged.push((key, self.disk.syncs()));
+        }
+    }
+
+    /// Begins the recording. Everything before it is durable.
+    pub(super) fn record(&self) {
+        self.disk.write_back();
+        self.disk.record();
+    }
+
+    /// Ends the recording, and runs a check after each power cut. The short form of the tests has
+    /// at most `short_max` of them.
+    pub(super) fn after_cuts(
+        &mut self,
+        short_max: usize,
+        mut check: impl FnMut(&mut Self, &Cut<'_>) -> Check,
+    ) -> Outcome {
+        self.kill();
+        let (mut images, mut count) = (self.disk.images(), 0);
+        for other in &self.cluster.members[1..] {
+            let is_theirs = |path| self.disk.path().join(path).starts_with(&other.data_dir);
+            images.retain(|image| !image.syncing.clone().is_some_and(is_theirs));
+        }
+        for cut in cuts(self.disk, &images, short_max) {
+            check(self, &cut).map_err(|failure| format!("after {cut}: {failure}"))?;
+            self.kill();
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// Checks that these members start, and that the first member has the acknowledged keys. It
+    /// must then keep a further key through a second power cut.
+    pub(super) fn recovers(&mut self, positions: &[usize], cut: &Cut<'_>) -> Check {
+        self.start(positions)?;
+        self.has_keys(cut)?;
+        let mut client = self.member().client();
+        eventually(PATIENCE, "a put", || client.put("further", "further"));
+        self.crash();
+        self.start(positions).map_err(|failure| format!("after a second power cut: {failure}"))?;
+        self.has_keys(cut)?;
+        let found =
+            eventually(PATIENCE, "a get", || client.get("further", Consistency::Linearizable));
+        if positions.len() > 1 {
+            self.cluster.wait_for_same_hashes();
+        }
+        found.map(drop).ok_or_else(|| "a second power cut has lost a key".to_owned())
+    }
+
+    /// Cuts the power, so that only synced data is left.
+    pub(super) fn crash(&mut self) {
+        let disk = self.disk;
+        disk.crash(LOSE_ALL, || self.kill());
+    }
+
+    pub(super) fn start(&mut self, positions: &[usize]) -> Check {
+        let running = self.cluster.running();
+        for position in positions.iter().filter(|position| !running.contains(position)) {
+            self.cluster.members[*position].spawn();
+        }
+        positions.iter().try_for_each(|position| {
+            let member = &mut self.cluster.members[*position];
+            let ready = member.server().ready_line();
+            let started = member.process().wait_for_line(ready, PATIENCE);
+            started.map(drop).map_err(|_| format!("{} fails: {}", member.name, member.log_tail(1)))
+        })
+    }
+
+    /// Checks that the first member has the keys that were acknowledged before a power cut.
+    pub(super) fn has_keys(&mut self, cut: &Cut<'_>) -> Check {
+        let mut client = self.member().client();
+        let (_, found) =
+            eventually(PATIENCE, "a range", || client.prefix("key/", Consistency::Linearizable));
+        let is_there = |key: &str| found.iter().any(|found| found.key == key && found.value == key);
+        let lost = self
+            .acknowledged
+            .iter()
+            .find(|(key, syncs)| *syncs <= cut.image.syncs && !is_there(key));
+        lost.map_or(Ok(()), |(key, _)| Err(format!("the acknowledged {key} is lost")))
+    }
+
+    fn kill(&mut self) {
+        self.cluster.members.iter_mut().for_each(Member::kill);
+    }
+}
+
+/// Runs a command. The error is what it has printed.
+pub(super) fn attempt(command: &mut Command) -> Check {
+    let output = harness::output(command, "", PATIENCE);
+    let failure = || format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    output.status.success().then_some(()).ok_or_else(failure)
+}
