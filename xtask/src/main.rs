@@ -8,6 +8,7 @@ mod dist;
 mod features;
 mod image;
 mod integration;
+mod nemesis;
 mod packages;
 mod pgo;
 mod scratch;
@@ -26,12 +27,13 @@ struct Task {
     run: fn(&[String]) -> Result<(), String>,
 }
 
-const TASKS: [Task; 11] = [
+const TASKS: [Task; 12] = [
     Task { name: "bench", does: bench::DOES, run: bench::run },
     Task { name: "dist", does: dist::DOES, run: dist::run },
     Task { name: "features", does: features::DOES, run: features::run },
     Task { name: "image", does: image::DOES, run: image::run },
     Task { name: "integration", does: integration::DOES, run: integration::run },
+    Task { name: "nemesis", does: nemesis::DOES, run: nemesis::run },
     Task { name: "packages", does: packages::DOES, run: packages::run },
     Task { name: "pgo", does: pgo::DOES, run: pgo::run },
     Task { name: "semver", does: semver::DOES, run: semver::run },

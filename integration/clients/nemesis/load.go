@@ -109,9 +109,15 @@ func countAttempt(ctx context.Context, method string, request, reply any, connec
 func (l *load) sendCalls() {
 	random := rand.New(rand.NewPCG(*seed, 0))
 	kinds := []string{"put", "put", "put", "swap", "delete", "get", "get", "get", "list", "serializable"}
+	var unanswered atomic.Int64
 	for ticks := time.Tick(time.Second / time.Duration(*rate)); !l.stopping.Load(); <-ticks {
+		if unanswered.Load() >= *backlog {
+			continue
+		}
+		unanswered.Add(1)
 		c := &call{kind: kinds[random.IntN(len(kinds))], key: fmt.Sprint("key/", random.IntN(keys))}
 		l.callers.Go(func() {
+			defer unanswered.Add(-1)
 			// A read directly after an answer finds a member that lags.
 			if l.send(c) && c.kind == "swap" {
 				l.send(&call{kind: "get", key: c.key})

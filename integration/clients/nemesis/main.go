@@ -29,6 +29,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -47,6 +48,7 @@ var (
 	certificates = flag.String("certificates", "", "a folder with ca.pem, and the pairs client and root")
 	password     = flag.String("password", "", "the password of root, if authentication is enabled")
 	rate         = flag.Int("rate", 20, "calls a second; a call does not wait for earlier ones")
+	backlog      = flag.Int64("backlog", math.MaxInt64, "no call begins while so many are unanswered")
 	timeout      = flag.Duration("timeout", 5*time.Second, "the deadline of a call")
 	watchers     = flag.Int("watchers", 4, "watchers, each on its own stream; every second one requires a leader")
 	leaseHolders = flag.Int("lease-holders", 2, "clients that renew leases, and let them expire")

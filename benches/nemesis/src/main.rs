@@ -1,0 +1,221 @@
+//! Runs real members and etcd's own clients under random faults and operators' steps.
+//!
+//! A seed chooses a setup and rounds (`plan`). In each round the operator begins a step, several
+//! faults hit, the operator continues, and the faults end (`run`). Each member has a network
+//! namespace behind a router (`link`), and a disk of `powercut`. The clients and their checks
+//! are in `integration/clients/nemesis`.
+//!
+//! # Invariants
+//!
+//! - Each run has its own network, mounts and processes, so runs cannot meet or leave anything.
+//! - A verdict waits for conditions, with bounds of a minute. Only `--server=both` compares times.
+//! - At most one member has lost its data at a time.
+//! - A seed repeats the schedule, but not the timing.
+
+mod cluster;
+mod faults;
+mod machine;
+mod operator;
+mod plan;
+mod run;
+mod timeline;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{env, io, iter, thread};
+
+use clap::{Parser, ValueEnum};
+use integration::{Release, Server};
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+use crate::cluster::Cluster;
+use crate::plan::{Kind, Pace};
+use crate::run::isolated;
+use crate::timeline::Timeline;
+
+/// Runs real members and etcd's own clients under random faults and operators' steps.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask nemesis")]
+struct Options {
+    /// The seeds, separated by commas; new ones by default
+    #[arg(long, value_delimiter = ',')]
+    seeds: Vec<u64>,
+    /// The number of new seeds
+    #[arg(long, default_value_t = 4, conflicts_with = "seeds")]
+    runs: usize,
+    /// The rounds of each seed; a round has one to four faults
+    #[arg(long, default_value_t = 10)]
+    rounds: usize,
+    /// How many seeds run at a time
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: u8,
+    /// The server; `both` fails if etcd's clients fare better in three runs of three
+    #[arg(long, value_enum, default_value_t = Servers::Etcdd)]
+    server: Servers,
+    /// A folder with etcdd, etcdctl and etcdutl; that of this program by default
+    #[arg(long)]
+    programs: Option<PathBuf>,
+    /// Prints the setups and schedules, and runs nothing
+    #[arg(long)]
+    plan: bool,
+    /// Plays one seed in the present namespaces and directory
+    #[arg(long, hide = true)]
+    inside: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+enum Servers {
+    Etcdd,
+    Etcd,
+    Both,
+}
+
+#[derive(Default)]
+struct Totals {
+    runs: usize,
+    faults: usize,
+    actions: usize,
+    calls: usize,
+    failures: usize,
+}
+
+struct Campaign {
+    options: Options,
+    /// Copies of the programs, because a build may replace them meanwhile.
+    programs: TempDir,
+    totals: Mutex<Totals>,
+}
+
+/// The harm by which two runs of one server differ easily: the calls of a second.
+const HARM_NOISE: usize = 20;
+
+fn main() -> io::Result<ExitCode> {
+    let mut options = Options::parse();
+    let this = env::current_exe()?;
+    let source = options.programs.clone().unwrap_or_else(|| this.with_file_name(""));
+    if let Some(seed) = options.inside {
+        let (setup, rounds) = plan::draw(seed);
+        let setup = if options.server == Servers::Etcd { setup.for_etcd() } else { setup };
+        let pace = if options.server == Servers::Etcdd { Pace::Checked } else { Pace::Fixed };
+        println!("seed {seed}: {setup:?}");
+        // For the details of faults.
+        fastrand::seed(seed);
+        run::play(Cluster::new(setup, seed, pace, &source), rounds.take(options.rounds), pace);
+    }
+    if options.seeds.is_empty() {
+        options.seeds = (0..options.runs).map(|_| fastrand::u32(..).into()).collect();
+    }
+    if options.plan {
+        for seed in options.seeds {
+            let (setup, rounds) = plan::draw(seed);
+            println!("seed {seed}: {setup:?}");
+            rounds.take(options.rounds).for_each(|round| println!("  {round:?}"));
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+    let can_open = |device| File::options().write(true).open(device).is_ok();
+    let can_isolate = isolated().arg("true").output().is_ok_and(|ended| ended.status.success());
+    if !(can_isolate && can_open("/dev/fuse") && can_open("/dev/net/tun")) {
+        println!("skipped all seeds: they need root, unshare, ip, /dev/fuse and /dev/net/tun");
+        return Ok(ExitCode::SUCCESS);
+    }
+    let programs = TempDir::with_prefix("etcdd-programs-")?;
+    fs::copy(this, programs.path().join("etcdd-nemesis"))?;
+    for name in ["etcdd", "etcdctl", "etcdutl"] {
+        fs::copy(source.join(name), programs.path().join(name))?;
+    }
+    if options.seeds.iter().any(|seed| plan::draw(*seed).0.kind == Kind::BesideRelease)
+        && let Some(release) = Server::of_release(Release::V0_1_2)
+    {
+        fs::copy(release.path, programs.path().join("release"))?;
+    }
+    Ok(Campaign { options, programs, totals: Mutex::default() }.run())
+}
+
+impl Campaign {
+    fn run(&self) -> ExitCode {
+        let seeds = Mutex::new(self.options.seeds.iter());
+        let next = || seeds.lock().next().copied();
+        thread::scope(|scope| {
+            for _ in 0..self.options.jobs {
+                scope.spawn(|| iter::from_fn(next).for_each(|seed| self.try_seed(seed)));
+            }
+        });
+        let Totals { runs, faults, actions, calls, failures } = *self.totals.lock();
+        println!(
+            "{runs} runs, {faults} faults, {actions} actions, {calls} calls: {failures} failed"
+        );
+        if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+
+    fn try_seed(&self, seed: u64) {
+        let (setup, programs) = (plan::draw(seed).0, self.programs.path());
+        if !Server::at(programs.join("etcdd")).has_parts(setup.parts) {
+            return println!("seed {seed}: skipped, because the server lacks {:?}", setup.parts);
+        }
+        if setup.kind == Kind::BesideRelease && !programs.join("release").exists() {
+            return println!("seed {seed}: skipped, because ETCDD_RELEASES is empty");
+        }
+        if self.options.server != Servers::Both {
+            return drop(self.play(seed, self.options.server));
+        }
+        let lose = |_| {
+            let (ours, etcd) = (self.play(seed, Servers::Both)?, self.play(seed, Servers::Etcd)?);
+            (ours.1 > etcd.1 + etcd.1 / 10 + HARM_NOISE).then_some([ours.0, etcd.0])
+        };
+        if let Some(lost) = (0..3).map(lose).collect::<Option<Vec<_>>>() {
+            self.totals.lock().failures += 1;
+            println!("seed {seed}: FAILED, because etcd's clients fare better in three runs");
+            lost.into_iter().flatten().for_each(|folder| self.keep(seed, &folder.keep()));
+        }
+    }
+
+    /// Returns the folder of a run that has passed, and the harm to its clients.
+    fn play(&self, seed: u64, server: Servers) -> Option<(TempDir, usize)> {
+        let folder = TempDir::with_prefix(format!("etcdd-nemesis-{seed}-")).expect("it is created");
+        let log = File::create(folder.path().join("run.log")).expect("the folder is writable");
+        let mut command = isolated();
+        command.arg(self.programs.path().join("etcdd-nemesis")).arg(format!("--inside={seed}"));
+        command.args(self.flags(server)).current_dir(&folder).env("TMPDIR", "/run");
+        // The last lines of the log must be the reason of a failure.
+        command.env("RUST_BACKTRACE", "0");
+        command.stderr(log.try_clone().expect("a file can be shared")).stdout(log);
+        let has_passed = command.status().expect("unshare has run before").success();
+
+        let timeline = Timeline::read(folder.path());
+        let (faults, harm) = (timeline.count("fault"), timeline.harm());
+        let calls = timeline.calls.iter().filter(|call| call.watcher.is_none()).count();
+        let mut totals = self.totals.lock();
+        totals.runs += 1;
+        totals.faults += faults;
+        totals.actions += timeline.count("step");
+        totals.calls += calls;
+        let (title, rest) = timeline.log.split_once('\n').unwrap_or_default();
+        println!("{title}\n  {faults} faults, {calls} calls, {harm} errors and late answers");
+        if has_passed {
+            return Some((folder, harm));
+        }
+        // In a comparison, a failure of etcd is none of ours.
+        totals.failures += usize::from(server == self.options.server);
+        let lines: Vec<_> = rest.lines().collect();
+        println!("  FAILED:\n    {}", lines[lines.len().saturating_sub(12)..].join("\n    "));
+        self.keep(seed, &folder.keep());
+        None
+    }
+
+    /// Adds the plot and the command that repeats the run to its folder.
+    fn keep(&self, seed: u64, folder: &Path) {
+        let flags = self.flags(self.options.server).join(" ");
+        let command = format!("cargo xtask nemesis --seeds={seed} {flags}\n");
+        print!("  logs and timeline.svg: {}\n  to repeat it: {command}", folder.display());
+        for (name, text) in [("timeline.svg", Timeline::read(folder).plot()), ("repeat", command)] {
+            fs::write(folder.join(name), text).expect("the folder is writable");
+        }
+    }
+
+    fn flags(&self, server: Servers) -> [String; 2] {
+        [format!("--rounds={}", self.options.rounds), format!("--server={server:?}").to_lowercase()]
+    }
+}

@@ -1,0 +1,313 @@
+//! The operator's steps. Each is a list of actions that can be repeated after a failure, so faults
+//! can begin and end between any two of them.
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::{fs, thread};
+
+use harness::{PATIENCE, eventually};
+use rustix::process::Signal;
+use serde_json::Value;
+use tls::authority::Certified;
+
+use crate::cluster::{Cluster, PASSWORD, RETRY_PAUSE, TLS};
+use crate::machine::{Program, Role};
+use crate::plan::{Kind, Order, Security, Step};
+use crate::timeline::note;
+
+/// A step in progress.
+#[derive(Default)]
+pub(crate) struct Procedure {
+    /// The remaining actions, each with the position of its machine.
+    actions: VecDeque<(Action, usize)>,
+    /// The machines that the step can take out of service.
+    pub(crate) changing: Vec<usize>,
+    certificate: Option<Certified>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Action {
+    Start,
+    Stop,
+    Wipe,
+    Assign(Role, Program),
+    AllowRepair,
+    AddLearner,
+    AddVoter,
+    Promote,
+    Remove,
+    ChangePort,
+    UpdateUrl,
+    ConvertToEtcd,
+    Finish,
+    FinishTooEarly,
+    Compact,
+    Defragment,
+    BackUp,
+    WriteCertificate,
+    WriteKey,
+    CheckCertificate,
+}
+
+impl Procedure {
+    pub(crate) fn new(cluster: &Cluster, step: Step, order: Order, mut at: usize) -> Self {
+        use Action::*;
+        let (role, program) = (cluster.machines[at].role, cluster.machines[at].program);
+        let (old, is_etcd) = (cluster.not_upgraded(), cluster.setup.kind == Kind::Etcd);
+        let either = |right: &[Action], wrong: &[Action]| {
+            if order == Order::Right { right.to_vec() } else { wrong.to_vec() }
+        };
+        let mut this = Self::default();
+        let actions = match (step, cluster.former) {
+            (Step::Move, _) => {
+                this = Self::join(cluster, role, program, order);
+                // A sole voter that stopped before its removal would take the quorum with it.
+                let early = if cluster.setup.voters == 1 { Remove } else { Stop };
+                let leave = either(&[Remove], &[early, Remove]);
+                [&leave[..], &[Stop, Wipe, Assign(Role::Spare, program)]].concat()
+            }
+            (Step::Wipe, None) => vec![Stop, Wipe, AllowRepair, Start],
+            (Step::Wipe, _) if cluster.setup.voters == 1 => vec![Stop, Start],
+            (Step::Replace | Step::Wipe, _) => {
+                let add = if role == Role::Voter { AddVoter } else { AddLearner };
+                // An emptied etcd would vote, and could lose writes.
+                let early = if program == Program::Current { Start } else { Stop };
+                let leave = either(&[Remove], &[Stop, Wipe, early, Remove]);
+                [&leave[..], &[Stop, Wipe, add, Start]].concat()
+            }
+            (Step::UpdateUrl, _) => {
+                either(&[UpdateUrl, Stop, ChangePort, Start], &[Stop, ChangePort, Start, UpdateUrl])
+            }
+            (Step::Upgrade, Some(_)) if old.is_empty() => vec![Finish],
+            (Step::Upgrade, Some(_)) if !is_etcd => {
+                at = old[at % old.len()];
+                let upgrade = vec![Stop, Assign(role, Program::Current), Start];
+                [either(&[], &[FinishTooEarly]), upgrade].concat()
+            }
+            (Step::Downgrade, Some(Program::Etcd)) if program == Program::Current => {
+                let forget = either(&[], &[Start, Stop]);
+                [vec![Stop, Assign(role, Program::Etcd)], forget, vec![ConvertToEtcd, Start]]
+                    .concat()
+            }
+            (Step::Downgrade, Some(former)) => vec![Stop, Assign(role, former), Start],
+            (Step::Upgrade | Step::Downgrade, _) => vec![Stop, Start],
+            (Step::Compact, _) => vec![Compact],
+            (Step::Defragment, _) => either(&[Compact, Defragment], &[Defragment, Compact]),
+            (Step::BackUp | Step::Restore, _) => either(&[BackUp], &[BackUp, Compact, BackUp]),
+            (Step::RotateCertificate, _) => {
+                this.certificate = Some(cluster.certify(at));
+                let write = either(&[WriteKey, WriteCertificate], &[WriteCertificate, WriteKey]);
+                [write, vec![CheckCertificate]].concat()
+            }
+        };
+        if actions.contains(&Stop) || actions.contains(&WriteKey) {
+            this.changing.push(at);
+        }
+        this.actions.extend(actions.into_iter().map(|action| (action, at)));
+        this
+    }
+
+    /// Adds a member on a spare machine.
+    pub(crate) fn join(cluster: &Cluster, role: Role, program: Program, order: Order) -> Self {
+        use Action::{AddLearner, Assign, Promote, Start, Wipe};
+        let at = cluster.with_role(Role::Spare)[0];
+        let mut actions = vec![Wipe, Assign(role, program), AddLearner, Start];
+        if order == Order::Wrong {
+            actions.swap(2, 3);
+        }
+        actions.extend((role == Role::Voter).then_some(Promote));
+        let actions = actions.into_iter().map(|action| (action, at)).collect();
+        Self { actions, changing: vec![at], certificate: None }
+    }
+
+    /// Carries out this percentage of the remaining actions, in a cluster without faults.
+    pub(crate) fn advance(&mut self, cluster: &mut Cluster, percent: usize) {
+        for _ in 0..(self.actions.len() * percent + 50) / 100 {
+            eventually(PATIENCE, &format!("{:?} without faults", self.actions[0]), || {
+                cluster.supervise_all();
+                self.attempt(cluster)
+            });
+        }
+    }
+
+    /// Carries out actions until one fails, or needs a machine that is not usable.
+    pub(crate) fn try_meanwhile(&mut self, cluster: &mut Cluster, usable: impl Fn(usize) -> bool) {
+        cluster.is_impatient = true;
+        while self.actions.front().is_some_and(|(_, at)| usable(*at))
+            && self.attempt(cluster).is_ok()
+        {}
+        cluster.is_impatient = false;
+    }
+
+    fn attempt(&mut self, cluster: &mut Cluster) -> Result<(), String> {
+        let (action, at) = self.actions[0];
+        if let Err(error) = self.perform(cluster, action, at) {
+            println!("  {action:?} m{at} fails: {error}");
+            thread::sleep(RETRY_PAUSE);
+            return Err(error);
+        }
+        note("step", &format!("{action:?} m{at}"));
+        self.actions.pop_front();
+        Ok(())
+    }
+
+    fn perform(&self, cluster: &mut Cluster, action: Action, at: usize) -> Result<(), String> {
+        use Action::*;
+        let machine = &mut cluster.machines[at];
+        // A member exits if it is unknown, removed or emptied, or starts with half a certificate.
+        machine.may_exit |= matches!(action, Wipe | Remove | WriteKey | WriteCertificate);
+        let certificate = || self.certificate.as_ref().expect("the step has made a certificate");
+        let write = |file: String, text: &str| {
+            fs::write(Path::new(TLS).join(file), text).expect("the folder is writable");
+        };
+        match action {
+            Start => {
+                machine.is_enabled = true;
+                cluster.supervise(at);
+            }
+            Stop => {
+                machine.is_enabled = false;
+                machine.stop(Signal::TERM);
+            }
+            Wipe => {
+                machine.wipe();
+                machine.joining = vec!["--initial-cluster-state=existing".to_owned()];
+            }
+            Assign(role, program) => machine.assign(role, program),
+            AllowRepair => machine.joining.push("--auto-repair".to_owned()),
+            ChangePort => machine.peer_url = with_other_port(&machine.peer_url),
+            // Members with a journal register themselves.
+            AddLearner | AddVoter | Promote | Remove | UpdateUrl if cluster.database.is_some() => {}
+            AddLearner | AddVoter | Promote | Remove | UpdateUrl => {
+                self.change_members(cluster, action, at)?;
+            }
+            ConvertToEtcd => {
+                let data_dir = machine.data_dir();
+                cluster.etcdutl(&format!("convert --to=etcd --data-dir={}", data_dir.display()))?;
+            }
+            Finish => {
+                finish(cluster)?;
+                cluster.former = None;
+            }
+            FinishTooEarly => assert!(finish(cluster).is_err(), "finished beside an old member"),
+            Compact => drop(cluster.try_ask("compact")?),
+            // Its work has a low priority, and takes long on a busy machine.
+            Defragment => drop(cluster.etcdctl(&[at], "defrag --command-timeout=50s")?),
+            BackUp => back_up(cluster)?,
+            WriteCertificate => write(format!("m{at}.pem"), &certificate().certificate),
+            WriteKey => write(format!("m{at}-key.pem"), &certificate().key),
+            CheckCertificate => {
+                let shown = cluster.try_ask(&format!("serial {}", cluster.urls(&[at])))?;
+                assert_eq!(shown, certificate().serial.to_string(), "the certificate of m{at}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the list first, because a change that has failed may have taken effect.
+    fn change_members(&self, cluster: &Cluster, action: Action, at: usize) -> Result<(), String> {
+        let mut voters = cluster.with_role(Role::Voter);
+        if voters.len() > 1 {
+            voters.retain(|&voter| voter != at);
+        }
+        let machine = &cluster.machines[at];
+        let list = json(&cluster.etcdctl(&voters, "member list -w json")?);
+        let host = format!("/{}:", machine.place.peer_host);
+        let mut members = list["members"].as_array().into_iter().flatten();
+        let listed = members.find(|member| member["peerURLs"].to_string().contains(&host));
+        let id = listed.and_then(|member| member["ID"].as_u64());
+        let is_moving = self.actions.contains(&(Action::ChangePort, at));
+        let url = if is_moving { &with_other_port(&machine.peer_url) } else { &machine.peer_url };
+        let mut command = match (action, id) {
+            (Action::AddVoter, None) => format!("member add m{at} --peer-urls={url}"),
+            (Action::AddLearner, None) => format!("member add m{at} --peer-urls={url} --learner"),
+            (Action::Remove, Some(id)) => format!("member remove {id:x}"),
+            (Action::UpdateUrl, Some(id)) if listed.is_some_and(|it| it["peerURLs"][0] != *url) => {
+                format!("member update {id:x} --peer-urls={url}")
+            }
+            (Action::Promote, Some(id)) if listed.is_some_and(|it| it["isLearner"] == true) => {
+                format!("member promote {id:x}")
+            }
+            _ => return Ok(()),
+        };
+        // etcd forwards a promotion to the leader only with a token.
+        if cluster.setup.security == Security::TlsAndUsers {
+            command += &format!(" --user=root:{PASSWORD}");
+        }
+        cluster.etcdctl(&voters, &command).map(drop)
+    }
+}
+
+/// Adds the setup's replicas to a cluster that has none.
+pub(crate) fn add_replicas(cluster: &mut Cluster) {
+    for _ in 0..cluster.setup.replicas {
+        let mut join = Procedure::join(cluster, Role::Replica, Program::Current, Order::Right);
+        join.advance(cluster, 100);
+        cluster.settle();
+    }
+}
+
+/// Replaces the cluster with one from the last backup, and returns the backup's revision.
+pub(crate) fn restore(cluster: &mut Cluster) -> u64 {
+    note("step", "Restore");
+    for machine in &mut cluster.machines {
+        machine.stop(Signal::KILL);
+        machine.wipe();
+        machine.joining.clear();
+        if machine.role == Role::Replica {
+            (machine.role, machine.is_enabled) = (Role::Spare, false);
+        }
+    }
+    cluster.token.push('r');
+    let restore = format!("snapshot restore backup.db {}", cluster.identity().join(" "));
+    if cluster.database.is_some() {
+        cluster.etcdutl(&restore).expect("the backup is restored");
+    } else {
+        let is_storage = |flag: &&str| flag.contains("backend") || flag.contains("raft-log");
+        let parts: Vec<_> = cluster.setup.parts.iter().copied().filter(is_storage).collect();
+        for at in cluster.members() {
+            let command = format!(
+                "{restore} {} --name=m{at} --initial-advertise-peer-urls={} --data-dir={}",
+                parts.join(" "),
+                cluster.machines[at].peer_url,
+                cluster.machines[at].data_dir().display()
+            );
+            cluster.etcdutl(&command).expect("the backup is restored");
+        }
+    }
+    cluster.settle();
+    add_replicas(cluster);
+    revision_of_backup(cluster)
+}
+
+/// Continues the cluster's backups, and merges them into the file `backup.db`.
+fn back_up(cluster: &mut Cluster) -> Result<(), String> {
+    let acknowledged: u64 = cluster.ask("revision").parse().expect("a revision is a number");
+    let (members, target) = (cluster.members(), format!("backups-{}", cluster.token));
+    cluster.etcdctl(&members, &format!("backup save {target}"))?;
+    let merge = format!("backup restore {target} merged.db --lease-ttl=3");
+    cluster.etcdctl(&members, &merge).expect("the backups are merged");
+    fs::rename("merged.db", "backup.db").expect("the folder is writable");
+    let saved = revision_of_backup(cluster);
+    assert!(saved >= acknowledged, "the backup ends at revision {saved} of {acknowledged}");
+    Ok(())
+}
+
+fn revision_of_backup(cluster: &Cluster) -> u64 {
+    let status = cluster.etcdutl("snapshot status backup.db -w json").expect("the file is sound");
+    json(&status)["revision"].as_u64().expect("a snapshot has a revision")
+}
+
+fn finish(cluster: &Cluster) -> Result<String, String> {
+    let topic = if cluster.former == Some(Program::Etcd) { "migrate" } else { "upgrade" };
+    cluster.etcdctl(&cluster.members(), &format!("{topic} finish"))
+}
+
+fn with_other_port(url: &str) -> String {
+    let (host, port) = url.rsplit_once(':').expect("a peer URL has a port");
+    format!("{host}:{}", if port == "2380" { 2381 } else { 2380 })
+}
+
+fn json(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"))
+}

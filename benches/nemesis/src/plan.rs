@@ -1,0 +1,194 @@
+//! What a seed chooses: the setup, and the faults and the operator's step of each round.
+
+use std::iter;
+use std::time::Duration;
+
+use fastrand::Rng;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Setup {
+    pub(crate) kind: Kind,
+    pub(crate) voters: usize,
+    pub(crate) replicas: usize,
+    pub(crate) has_proxy: bool,
+    pub(crate) security: Security,
+    /// The flags that choose other parts than the defaults.
+    pub(crate) parts: &'static [&'static str],
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Kind {
+    Raft,
+    Journal,
+    /// All founders but one run etcd.
+    BesideEtcd,
+    /// All founders but one run the last release.
+    BesideRelease,
+    /// All members run etcd, for comparison.
+    Etcd,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Security {
+    Off,
+    Tls,
+    TlsAndUsers,
+}
+
+/// Members are chosen by rank. The leader has rank 0, and ranks wrap around.
+#[derive(Clone, Debug)]
+pub(crate) struct Round {
+    pub(crate) faults: Vec<(Fault, usize)>,
+    /// The time between two faults.
+    pub(crate) gap: Duration,
+    /// The least time for which all faults last.
+    pub(crate) hold: Duration,
+    pub(crate) step: (Step, Order, usize),
+    /// The percentage of the step's actions that precede the faults.
+    pub(crate) head_start: usize,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Fault {
+    Kill,
+    KillAll,
+    Terminate,
+    /// A kill, and a start at once.
+    Restart,
+    Pause,
+    Isolate,
+    DropIncoming,
+    DropOutgoing,
+    CutOneLink,
+    SlowLinks,
+    FullDisk,
+    StalledDisk,
+    DiskErrors,
+    BusyProcessors,
+    PowerCut,
+    PowerCutOfAll,
+    KillDatabase,
+    PauseDatabase,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Step {
+    /// Adds a member on the spare machine, and removes another one.
+    Move,
+    /// Removes a member, and adds it again without its data.
+    Replace,
+    /// Empties a member's disk, and lets the member repair itself.
+    Wipe,
+    UpdateUrl,
+    /// Replaces etcd or the last release on a member, and finishes after the last one.
+    Upgrade,
+    /// Takes that back.
+    Downgrade,
+    Compact,
+    Defragment,
+    BackUp,
+    Restore,
+    RotateCertificate,
+}
+
+/// Whether the operator follows the manual.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Order {
+    Right,
+    Wrong,
+}
+
+/// Whether a run adapts to the speed of its machine.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Pace {
+    /// Faults last until the checks of liveness pass, and clients slow down if answers are late.
+    Checked,
+    /// Faults last for the planned time, and calls have a fixed rate, so that runs can be compared.
+    Fixed,
+}
+
+const PARTS: [&[&str]; 6] = [
+    &["--backend=redb"],
+    &["--backend=fjall"],
+    &["--backend=sled", "--raft-log=sled"],
+    &["--backend=rocksdb", "--raft-log=rocksdb"],
+    &["--peer-transport=quic"],
+    &["--consensus=raftrs"],
+];
+
+/// The setup and the endless rounds of a seed.
+pub(crate) fn draw(seed: u64) -> (Setup, impl Iterator<Item = Round>) {
+    use Kind::{BesideEtcd, BesideRelease, Journal, Raft};
+    use Security::{Off, Tls, TlsAndUsers};
+    let mut rng = Rng::with_seed(seed).fork();
+    let kind = pick(&mut rng, &[Raft, Raft, Raft, Raft, Journal, BesideEtcd, BesideRelease]);
+    let is_mixed = matches!(kind, BesideEtcd | BesideRelease);
+    let setup = Setup {
+        kind,
+        voters: if is_mixed { 3 } else { pick(&mut rng, &[1, 3, 3, 3, 5]) },
+        replicas: if kind == Raft { pick(&mut rng, &[0, 0, 0, 1, 2]) } else { 0 },
+        has_proxy: rng.u8(..4) == 0,
+        security: pick(&mut rng, &[Off, Off, Tls, TlsAndUsers]),
+        parts: if kind == Raft && rng.bool() { pick(&mut rng, &PARTS) } else { &[] },
+    };
+    let (faults, steps) = (setup.faults(), setup.steps());
+    let rounds = iter::repeat_with(move || {
+        let rng = &mut rng;
+        // Faults often share a member, so that many rounds keep a quorum.
+        let favourite = rng.usize(..3);
+        let rank = |rng: &mut Rng| if rng.bool() { favourite } else { rng.usize(..7) };
+        Round {
+            faults: (0..rng.usize(1..=4)).map(|_| (pick(rng, &faults), rank(rng))).collect(),
+            gap: Duration::from_millis(pick(rng, &[0, 50, 300, 1_200])),
+            hold: Duration::from_millis(pick(rng, &[100, 1_000, 2_500, 5_000])),
+            step: (pick(rng, &steps), pick(rng, &[Order::Right, Order::Wrong]), rank(rng)),
+            head_start: rng.usize(..100),
+        }
+    });
+    (setup, rounds)
+}
+
+impl Setup {
+    /// The nearest setup that etcd has.
+    pub(crate) fn for_etcd(self) -> Self {
+        Self { kind: Kind::Etcd, replicas: 0, parts: &[], ..self }
+    }
+
+    fn faults(&self) -> Vec<Fault> {
+        use Fault::*;
+        let mut faults = vec![Kill, KillAll, Terminate, Restart, Pause, BusyProcessors];
+        faults.extend([FullDisk, StalledDisk, DiskErrors]);
+        // After a power cut, these parts may refuse their data, also on a majority.
+        if !self.parts.iter().any(|flag| flag.starts_with("--raft-log")) {
+            faults.extend([PowerCut, PowerCutOfAll]);
+        }
+        if self.voters + self.replicas > 1 {
+            faults.extend([Isolate, Isolate, DropIncoming, DropOutgoing, CutOneLink, SlowLinks]);
+        }
+        if self.kind == Kind::Journal {
+            faults.extend([KillDatabase, PauseDatabase]);
+        }
+        faults
+    }
+
+    fn steps(&self) -> Vec<Step> {
+        use Step::*;
+        let mut steps = vec![Move, UpdateUrl, Compact, Compact, Defragment, BackUp];
+        match self.kind {
+            Kind::Journal => steps.extend([Restore, Wipe]),
+            Kind::Raft | Kind::Etcd if self.voters == 1 => steps.push(Restore),
+            Kind::Raft | Kind::Etcd => steps.extend([Restore, Wipe, Replace]),
+            Kind::BesideEtcd | Kind::BesideRelease => {
+                steps.extend([Replace, Upgrade, Upgrade, Upgrade, Downgrade, Downgrade]);
+            }
+        }
+        if self.security != Security::Off {
+            steps.push(RotateCertificate);
+        }
+        steps
+    }
+}
+
+fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.usize(..choices.len())]
+}

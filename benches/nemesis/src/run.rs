@@ -1,0 +1,84 @@
+//! The run of one seed, in its own namespaces. A failed check is a panic.
+
+use std::panic::{self, AssertUnwindSafe};
+use std::process::{self, Command};
+use std::thread;
+
+use rustix::process::Signal;
+
+use crate::cluster::Cluster;
+use crate::faults::Faults;
+use crate::operator::{Procedure, add_replicas, restore};
+use crate::plan::{Pace, Round, Step};
+use crate::timeline::note;
+
+/// A command that runs its arguments with a network, mounts and processes of their own. The kernel
+/// removes all of these when it ends.
+pub(crate) fn isolated() -> Command {
+    let prepare = "mount -t tmpfs run /run && ip link set lo up && \"$@\"";
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", prepare, "sh"]);
+    command
+}
+
+/// Plays the rounds, and ends this process.
+pub(crate) fn play(mut cluster: Cluster, rounds: impl Iterator<Item = Round>, pace: Pace) -> ! {
+    let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
+        cluster.bootstrap();
+        add_replicas(&mut cluster);
+        cluster.ask(&format!("begin {}", cluster.endpoints()));
+        rounds.for_each(|round| play_round(&mut cluster, &round, pace));
+        check(&mut cluster);
+        cluster.machines.iter_mut().for_each(|machine| machine.stop(Signal::KILL));
+    }));
+    if outcome.is_err() {
+        for machine in &mut cluster.machines {
+            machine.keep_data();
+        }
+    }
+    process::exit(outcome.is_err().into())
+}
+
+fn play_round(cluster: &mut Cluster, round: &Round, pace: Pace) {
+    let (leader, mut ranked) = (cluster.settle(), cluster.members());
+    ranked.sort_by_key(|&at| at != leader);
+    println!("m{leader} leads: {round:?}");
+    let (step, order, rank) = round.step;
+    let mut procedure = Procedure::new(cluster, step, order, ranked[rank % ranked.len()]);
+    procedure.advance(cluster, round.head_start);
+    // A member that joins gets faults, too.
+    ranked.extend(procedure.changing.first().filter(|at| !ranked.contains(at)));
+    let mut faults = Faults::default();
+    for &(fault, rank) in &round.faults {
+        thread::sleep(round.gap);
+        let at = ranked[rank % ranked.len()];
+        note("fault", &format!("{fault:?} m{at}"));
+        faults.inject(cluster, fault, at);
+    }
+    if pace == Pace::Checked {
+        procedure.try_meanwhile(cluster, |at| faults.leave_usable(at));
+    }
+    thread::sleep(round.hold);
+    if pace == Pace::Checked && faults.leave_quorum(cluster, &procedure.changing) {
+        note("check", "liveness");
+        faults.check_liveness(cluster, &procedure.changing);
+    }
+    note("heal", "all");
+    faults.heal(cluster);
+    procedure.advance(cluster, 100);
+    cluster.settle();
+    cluster.ask(&format!("endpoints {}", cluster.endpoints()));
+    cluster.ask("served");
+    cluster.settle();
+    cluster.machines.iter_mut().for_each(|machine| machine.may_exit = false);
+    if step == Step::Restore {
+        check(cluster);
+        let revision = restore(cluster);
+        cluster.ask(&format!("begin {} {revision}", cluster.endpoints()));
+    }
+}
+
+fn check(cluster: &mut Cluster) {
+    note("check", "history");
+    cluster.ask(&format!("check {}", cluster.urls(&cluster.members())));
+}

@@ -1,0 +1,84 @@
+//! What has happened in a run: its faults and steps, and how the clients have fared.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use nemesis::GoCall;
+
+/// A call or an event that takes longer counts like an error. An election takes less.
+const LATE: Duration = Duration::from_secs(3);
+
+pub(crate) struct Timeline {
+    /// The output of the run.
+    pub(crate) log: String,
+    pub(crate) calls: Vec<GoCall>,
+}
+
+/// Prints a line that the timeline shows.
+pub(crate) fn note(kind: &str, text: &str) {
+    let now = UNIX_EPOCH.elapsed().expect("the clock is after 1970");
+    println!("{:.3} {kind} {text}", now.as_secs_f64());
+}
+
+impl Timeline {
+    pub(crate) fn read(folder: &Path) -> Self {
+        let log = fs::read_to_string(folder.join("run.log")).expect("each run has a log");
+        Self { log, calls: GoCall::read_all(folder) }
+    }
+
+    /// The number of notes of a kind.
+    pub(crate) fn count(&self, kind: &str) -> usize {
+        self.notes().filter(|(_, text)| text.starts_with(kind)).count()
+    }
+
+    /// The number of calls that have failed, and of calls and events that were late.
+    pub(crate) fn harm(&self) -> usize {
+        let has_failed = |call: &GoCall| call.error.is_some() && call.watcher.is_none();
+        self.calls.iter().filter(|call| has_failed(call) || call.latency > LATE).count()
+    }
+
+    /// An SVG file. Time runs downwards, so that each note has a line.
+    pub(crate) fn plot(&self) -> String {
+        let mut text = String::new();
+        self.draw(&mut text).expect("drawing into a String does not fail");
+        text
+    }
+
+    fn draw(&self, text: &mut String) -> Result<(), Box<dyn std::error::Error>> {
+        use plotters::prelude::*;
+        const LINE_PIXELS: f64 = 13.0;
+        const SECOND_PIXELS: f64 = 30.0;
+        let began = self.calls.iter().map(|call| call.began.as_secs_f64());
+        let times = || began.clone().chain(self.notes().map(|(time, _)| time));
+        let first = times().fold(f64::MAX, f64::min);
+        let length = times().fold(first, f64::max) - first + 3.0;
+        let size = (900, 80 + (length * SECOND_PIXELS) as u32);
+        let page = SVGBackend::with_string(text, size).into_drawing_area();
+        page.fill(&WHITE)?;
+        let title = "Latency in ms, by second: calls (blue), events (green) and errors (red)";
+        let mut chart = ChartBuilder::on(&page);
+        chart.caption(title, ("sans-serif", 15)).margin_right(260);
+        chart.top_x_label_area_size(25).y_label_area_size(45);
+        let mut chart = chart.build_cartesian_2d((1.0..1e5).log_scale(), length..0.0)?;
+        chart.configure_mesh().max_light_lines(0).disable_y_mesh().draw()?;
+        chart.draw_series(self.calls.iter().map(|call| {
+            let colour = if call.watcher.is_some() { GREEN } else { BLUE };
+            let colour = if call.error.is_some() { RED } else { colour };
+            let ms = (call.latency.as_secs_f64() * 1e3).clamp(1.0, 1e5);
+            Circle::new((ms, call.began.as_secs_f64() - first), 2, colour.mix(0.5).filled())
+        }))?;
+        let mut row = f64::MIN;
+        for (time, note) in self.notes().map(|(time, note)| (time - first, note)) {
+            chart.draw_series(LineSeries::new([(1.0, time), (1e5, time)], BLACK.mix(0.3)))?;
+            row = time.max(row + LINE_PIXELS / SECOND_PIXELS);
+            chart.draw_series([Text::new(note.to_owned(), (1e5, row), ("sans-serif", 14))])?;
+        }
+        Ok(page.present()?)
+    }
+
+    fn notes(&self) -> impl Iterator<Item = (f64, &str)> {
+        let lines = self.log.lines().filter_map(|line| line.split_once(' '));
+        lines.filter_map(|(time, text)| Some((time.parse().ok()?, text)))
+    }
+}
