@@ -9,9 +9,6 @@ use powercut::{Cut, Disk, LOSE_ALL, cuts};
 pub(super) type Outcome = Result<usize, String>;
 pub(super) type Check = Result<(), String>;
 
-/// Each power cut is followed by an election.
-const QUICK: [&str; 2] = ["--heartbeat-interval=100", "--election-timeout=500"];
-
 /// All members are on the same disk. A power cut thus returns all of them to the same moment, and
 /// none remembers a later acknowledgement of another one.
 pub(super) struct Site<'a> {
@@ -27,7 +24,7 @@ impl<'a> Site<'a> {
     }
 
     pub(super) fn of(server: &Server, disk: &'a Disk, members: usize, flags: &[&str]) -> Self {
-        let mut cluster = Cluster::prepare(server, members, &[&QUICK, flags].concat());
+        let mut cluster = Cluster::prepare(server, members, flags);
         for member in &mut cluster.members {
             member.data_dir = disk.path().join("lib").join(&member.name);
         }
