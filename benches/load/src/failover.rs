@@ -8,19 +8,20 @@
 //!       run ──► round ──► fault      signals, strace, or a router that drops packets
 //!      │          ├─────► clients    a writer and a reader at each member
 //!      │          └─────► history    all requests; pauses, errors and possible versions
+//!      ├──────► libraries            instead: Go's client and ours, which choose their member
 //!      └──────► report               table, targets, JSON and plot, after every cell
 //! ```
 
 mod clients;
 mod fault;
 mod history;
+mod libraries;
 mod report;
 mod round;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{io, thread};
 
 use clap::{ArgAction::Set, Args};
@@ -29,8 +30,9 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::fault::Fault;
+use self::libraries::{Comparison, Scenario};
 use self::report::Cell;
-use self::round::{Setup, check_signals};
+use self::round::{Setup, check_signals, spread};
 use crate::options::{Choice, within};
 use crate::report::Report;
 use crate::runner::{Runner, attempt, save};
@@ -41,7 +43,7 @@ use crate::wire::Broken;
 const MEMBERS_MIN: u64 = 3;
 
 /// With these two limits, the members of all clusters that run at the same time have addresses in
-/// a [`Link`](crate::link::Link).
+/// a [`Link`](nemesis::Link).
 const MEMBERS_MAX: u64 = 7;
 const OVERLAP_MAX: u64 = 9;
 
@@ -51,10 +53,6 @@ const OVERLAP_USUAL: usize = 7;
 
 /// The report keeps the latencies of all rounds in memory.
 const ROUNDS_MAX: u64 = 1_000;
-
-/// About the duration of a round in which etcd waits for its timeouts. The starts of overlapping
-/// rounds are spread over it.
-const SLOW_ROUND: Duration = Duration::from_secs(9);
 
 /// Hits the leader of a new cluster under load, and reports the pauses and errors of clients.
 ///
@@ -76,13 +74,19 @@ pub struct Failover {
     /// The faults. A cut needs root, ip and /dev/net/tun. A stall needs strace.
     #[arg(long, default_value = "kill,freeze,cut,stall,term", value_delimiter = ',', action = Set)]
     faults: Vec<Fault>,
+    /// Measures client libraries and their watchers instead, in these scenarios or in all. Each
+    /// hits a leader and a follower of three members. Three rounds take about six minutes.
+    #[arg(long, num_args = 0..=1, value_delimiter = ',', action = Set)]
+    #[arg(value_name = "SCENARIOS", conflicts_with_all = ["members", "faults"])]
+    libraries: Option<Vec<Scenario>>,
     /// The rounds for each server, size and fault.
     #[arg(long, default_value_t = 20, value_parser = within(1..=ROUNDS_MAX))]
     rounds: usize,
-    /// How many rounds of etcd run at the same time, if they mostly wait for timers.
+    /// How many rounds of etcd run at the same time, if they mostly wait for timers. With
+    /// --libraries, those of etcdd overlap too.
     #[arg(long, default_value_t = OVERLAP_USUAL, value_parser = within(1..=OVERLAP_MAX))]
     overlap: usize,
-    /// The folder for failover.md, failover.json and failover.svg.
+    /// The folder for failover.md, failover.json and failover.svg, or for libraries.md.
     #[arg(long)]
     output: Option<PathBuf>,
 }
@@ -98,9 +102,25 @@ impl Failover {
             [has("etcd").then(|| Side::find(ETCD)), has("etcdd").then(|| self.tested.side())];
         let sides: Vec<Side> = both.into_iter().flatten().collect::<Result<_, _>>()?;
         let interrupted = watch_signals()?;
+        let tested = usize::from(has("etcd"));
+        if let Some(given) = &self.libraries {
+            let runner = Comparison {
+                scenarios: Scenario::selected(given),
+                sides: &sides,
+                tested,
+                rounds: self.rounds,
+                overlap: self.overlap,
+                interrupted: &interrupted,
+            }
+            .run()?;
+            if let Some(folder) = &self.output {
+                save(folder, "libraries.md", &runner.report.markdown())?;
+            }
+            return Ok(runner.finish());
+        }
         self.faults.iter().try_for_each(|fault| fault.check_possible())?;
         let mut runner = Runner::new(Report::new(names(&sides), &report::settings()));
-        runner.report.tested = usize::from(has("etcd"));
+        runner.report.tested = tested;
         let mut cells = Vec::new();
         self.save(&runner.report, &cells)?;
         for &fault in &self.faults {
@@ -133,25 +153,14 @@ impl Failover {
     }
 }
 
-/// Runs the rounds of a cell, on one thread for each of those that overlap.
+/// Runs the rounds of a cell.
 fn fill(cell: Cell, side: &Side, rounds: usize, interrupted: &AtomicBool) -> Cell {
     let (members, fault, overlap) = (cell.members, cell.fault, cell.overlap);
-    let (cell, begun) = (Mutex::new(cell), AtomicUsize::new(0));
-    let work = |lane: usize| {
-        thread::sleep(SLOW_ROUND.mul_f64(lane as f64 / overlap as f64));
-        let setup = Setup { side, members, fault, lane, interrupted };
-        while !interrupted.load(Ordering::Relaxed) && begun.fetch_add(1, Ordering::Relaxed) < rounds
-        {
-            match attempt(|| setup.run()) {
-                Ok(round) => cell.lock().rounds.push(round),
-                Err(Broken(why)) => cell.lock().failures.push(why),
-            }
-        }
-    };
-    thread::scope(|scope| {
-        let work = &work;
-        for lane in 0..overlap {
-            scope.spawn(move || work(lane));
+    let cell = Mutex::new(cell);
+    spread(rounds, overlap, interrupted, |_, lane| {
+        match attempt(|| Setup { side, members, fault, lane, interrupted }.run()) {
+            Ok(round) => cell.lock().rounds.push(round),
+            Err(Broken(why)) => cell.lock().failures.push(why),
         }
     });
     cell.into_inner()

@@ -45,7 +45,6 @@ mod histogram;
 pub mod journal;
 pub mod kubernetes;
 mod lease;
-mod link;
 pub mod matrix;
 mod message;
 pub mod neighbours;

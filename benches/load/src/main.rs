@@ -80,6 +80,8 @@ mod tests {
         for (line, expected) in [
             ("failover", "faults: [Kill, Freeze, Cut, Stall, Term]"),
             ("failover --faults=cut --faults=follower-stall,kill", "[FollowerStall, Kill]"),
+            ("failover --libraries", "libraries: Some([])"),
+            ("failover --libraries=cut,full", "libraries: Some([Cut, Full])"),
             ("targets --rounds=3 --rounds=4", "rounds: 4"),
             ("versus", "Tonic"),
             ("versus --generator=wire", "Wire"),

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use clap::{ArgAction::Set, Args, ValueEnum};
+use nemesis::Weather;
 
 use self::cell::Cell;
 use self::parts::{Combination, combinations};
-use crate::link::Weather;
 use crate::plan::{Generator, Plan, Trial};
 use crate::report::{Report, about};
 use crate::runner::save;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use nemesis::Weather;
 
-use crate::link::Weather;
 use crate::options::Choice;
 use crate::report::plural;
 use crate::request::VALUE_BYTES;

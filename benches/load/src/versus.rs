@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgAction::Set, Args};
 use integration::{Cluster, Joining};
+use nemesis::Link;
 
 use crate::closed::{Amount, run};
 use crate::figure::Figure;
 use crate::fill::fill;
 use crate::lease::keep_alives;
-use crate::link::Link;
 use crate::options::Choice;
 use crate::ordinary::{self, Destination};
 use crate::outcome::Outcome;

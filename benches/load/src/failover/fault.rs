@@ -1,13 +1,12 @@
 //! The faults, and how they are caused. Each works from outside, and so alike for all servers.
 
 use std::process::Command;
-use std::time::Duration;
 
 use clap::ValueEnum;
 use integration::{Member, PATIENCE, Process};
+use nemesis::{Link, Weather};
 use rustix::process::Signal;
 
-use crate::link::{Link, Weather};
 use crate::options::Choice;
 use crate::wire::Broken;
 
@@ -16,9 +15,6 @@ const ATTACHED: &str = "attached";
 
 /// Delays each sync for longer than a round can last.
 const DELAY_SYNCS: &str = "inject=fsync,fdatasync:delay_enter=20s";
-
-/// Until the cut, the router loses and delays nothing.
-const CALM: Weather = Weather { lost_percent: 0, delay: Duration::ZERO, seed: 0 };
 
 /// What happens to a member in a round.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -64,7 +60,7 @@ impl Fault {
     /// Creates the networks for the members, if this fault needs them. Clusters that run at the
     /// same time have the same size and different lanes.
     pub(super) fn networks(self, lane: usize, members: usize) -> Result<Option<Link>, Broken> {
-        let make = || Link::make_from(lane * members, members, CALM);
+        let make = || Link::make_from(lane * members, members, Weather::CALM);
         Ok((self == Self::Cut).then(make).transpose()?)
     }
 

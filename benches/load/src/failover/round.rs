@@ -1,14 +1,15 @@
 //! One round: a new cluster, load, a fault, and the recovery.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use integration::{Client, Cluster, Consistency, PATIENCE, eventually};
+use nemesis::Link;
 
 use super::clients::{Clients, TIMEOUT, key};
 use super::fault::Fault;
 use super::history::{Experience, Latency};
-use crate::link::Link;
 use crate::side::Side;
 use crate::wire::Broken;
 
@@ -23,6 +24,10 @@ const OBSERVED: Duration = Duration::from_secs(5);
 
 /// How long a round lasts after the fault, at most. It exceeds an election and a client's timeout.
 pub(super) const RECOVERY_MAX: Duration = Duration::from_secs(15);
+
+/// About the duration of a round in which etcd waits for its timeouts. The starts of overlapping
+/// rounds are spread over it.
+const SLOW_ROUND: Duration = Duration::from_secs(9);
 
 /// What a round needs.
 #[derive(Clone, Copy, Debug)]
@@ -57,9 +62,7 @@ impl Setup<'_> {
     pub(super) fn run(self) -> Result<Round, Broken> {
         // Variables are dropped in reverse order: the tracer, the members, and their networks.
         let link = self.fault.networks(self.lane, self.members)?;
-        let places = link.as_ref().map_or(&[][..], Link::places);
-        let flags: Vec<&str> = self.side.flags.iter().map(String::as_str).collect();
-        let mut cluster = Cluster::prepare_at(places, &self.side.server, self.members, &flags);
+        let mut cluster = self.prepare(link.as_ref());
         cluster.start_all();
         let (leader, leader_id) = self.wait_until_connected(&mut cluster)?;
         let offset = if self.fault.hits_leader() { 0 } else { fastrand::usize(1..self.members) };
@@ -100,9 +103,19 @@ impl Setup<'_> {
         Ok(round)
     }
 
+    /// A cluster in these networks that has not started.
+    pub(super) fn prepare(self, link: Option<&Link>) -> Cluster {
+        let places = link.map_or(&[][..], Link::places);
+        let flags: Vec<&str> = self.side.flags.iter().map(String::as_str).collect();
+        Cluster::prepare_at(places, &self.side.server, self.members, &flags)
+    }
+
     /// Waits until all members agree on a leader and are connected to each other. Returns the
     /// leader's position and id.
-    fn wait_until_connected(self, cluster: &mut Cluster) -> Result<(usize, u64), Broken> {
+    pub(super) fn wait_until_connected(
+        self,
+        cluster: &mut Cluster,
+    ) -> Result<(usize, u64), Broken> {
         eventually(PATIENCE, "connections between all members", || {
             if let Err(interrupted) = check_signals(self.interrupted) {
                 return Ok(Err(interrupted));
@@ -154,6 +167,32 @@ impl Setup<'_> {
         }
         violations
     }
+}
+
+/// Calls `run` with the number and the lane of each round. Each lane has a thread.
+pub(super) fn spread(
+    rounds: usize,
+    lanes: usize,
+    interrupted: &AtomicBool,
+    run: impl Fn(usize, usize) + Sync,
+) {
+    let begun = AtomicUsize::new(0);
+    let work = |lane: usize| {
+        thread::sleep(SLOW_ROUND.mul_f64(lane as f64 / lanes as f64));
+        while !interrupted.load(Ordering::Relaxed) {
+            let number = begun.fetch_add(1, Ordering::Relaxed);
+            if number >= rounds {
+                break;
+            }
+            run(number, lane);
+        }
+    };
+    thread::scope(|scope| {
+        let work = &work;
+        for lane in 0..lanes {
+            scope.spawn(move || work(lane));
+        }
+    });
 }
 
 pub(super) fn check_signals(interrupted: &AtomicBool) -> Result<(), Broken> {

@@ -1,0 +1,249 @@
+//! What an application sees of a fault through a client library, which chooses among the members,
+//! repeats calls and resumes watchers.
+
+mod rust_client;
+mod seen;
+
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use integration::{Cluster, PATIENCE, Relay, eventually};
+use nemesis::{GoCall, GoClients, Weather};
+use parking_lot::Mutex;
+use powercut::Disk;
+use tokio::runtime::Builder;
+use tokio::time::sleep;
+
+use self::seen::{COUNTED, LAG_MAX, PER_SECOND, Seen, WATCHERS, now};
+use super::fault::Fault;
+use super::round::{Setup, check_signals, spread};
+use crate::options::Choice;
+use crate::report::Report;
+use crate::runner::{Runner, attempt, save};
+use crate::side::{Side, names};
+use crate::wire::Broken;
+
+const MEMBERS: usize = 3;
+
+/// Each member that a fault hits, with its distance from the leader's position.
+const ROLES: [(&str, usize); 2] = [("leader", 0), ("follower", 1)];
+
+/// The load runs for one to two times this before the fault, so that timers have any phase.
+const WARMUP: Duration = Duration::from_secs(1);
+
+/// The deadline of a call, as in `etcdctl`.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// The partition of [`Scenario::OneEndpoint`] outlasts the 100 attempts of Go's client, and the
+/// deadline outlasts the partition.
+const PARTITION: Duration = Duration::from_secs(5);
+const LONG_DEADLINE: Duration = Duration::from_secs(30);
+
+/// How often a round looks for signals.
+const TICK: Duration = Duration::from_millis(100);
+
+/// A fault with a client. The usual client is Go's, with all endpoints.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(super) enum Scenario {
+    /// The member gets SIGKILL.
+    Kill,
+    /// All packets between the member and its peers are lost.
+    Cut,
+    /// The packets from its peers are lost.
+    CutIncoming,
+    /// The packets to its peers are lost.
+    CutOutgoing,
+    /// Its disk has no free space. This needs FUSE.
+    Full,
+    /// Its calls of `fsync` and `fdatasync` do not return.
+    Stall,
+    /// It gets SIGTERM, and starts again when it has exited.
+    Restart,
+    /// It gets SIGSTOP. The client is etcdd's.
+    FreezeRust,
+    /// It gets SIGSTOP. Go's client uses the server's own gRPC proxy.
+    FreezeProxy,
+    /// It is cut off for 5 s, and Go's client has no other endpoint.
+    OneEndpoint,
+}
+
+/// The rounds of several scenarios. All of them can overlap, because they mostly wait.
+pub(super) struct Comparison<'a> {
+    pub(super) scenarios: Vec<Scenario>,
+    pub(super) sides: &'a [Side],
+    /// The position of etcdd, as in [`Report::tested`].
+    pub(super) tested: usize,
+    pub(super) rounds: usize,
+    pub(super) overlap: usize,
+    pub(super) interrupted: &'a AtomicBool,
+}
+
+impl Comparison<'_> {
+    pub(super) fn run(&self) -> Result<Runner, Broken> {
+        let mut cells = Vec::new();
+        for &scenario in &self.scenarios {
+            scenario.fault().check_possible()?;
+            for role in ROLES {
+                let cell = |server| (scenario, role, server, Mutex::new(Vec::new()));
+                cells.extend((0..self.sides.len()).map(cell));
+            }
+        }
+        let mut runner = Runner::new(Report::new(names(self.sides), &self.settings()));
+        runner.report.tested = self.tested;
+        let (count, interrupted) = (cells.len() * self.rounds, self.interrupted);
+        spread(count, self.overlap.min(count), interrupted, |number, lane| {
+            let &(scenario, (role, offset), server, ref results) = &cells[number % cells.len()];
+            let (side, fault) = (&self.sides[server], scenario.fault());
+            let setup = Setup { side, members: MEMBERS, fault, lane, interrupted };
+            let result = attempt(|| scenario.run(setup, offset));
+            let text = result.as_ref().map_or_else(Broken::to_string, Seen::to_string);
+            eprintln!(
+                "[{}/{count}] {}, {role}, {}: {text}",
+                number + 1,
+                scenario.name(),
+                side.name
+            );
+            results.lock().push(result);
+        });
+        check_signals(interrupted)?;
+        for (scenario, (role, _), server, results) in cells {
+            runner.server = server;
+            let (load, mut rounds) = (format!("{}, {role}", scenario.name()), Vec::new());
+            for result in results.into_inner() {
+                runner.step(&load, |_| result.map(|seen| rounds.push(seen)));
+            }
+            if scenario == Scenario::OneEndpoint {
+                runner.add(&load, &seen::figures_of_one_endpoint(&rounds));
+            } else {
+                runner.add(&load, &seen::figures(&rounds));
+            }
+            seen::report_errors(&rounds, &load, &mut runner);
+        }
+        Ok(runner)
+    }
+
+    fn settings(&self) -> String {
+        format!(
+            "{MEMBERS} members with default timers; a new cluster in each round, and up to {} at \
+             once. A client begins {PER_SECOND} calls a second, with a deadline of {DEADLINE:?}, \
+             or {LONG_DEADLINE:?} with one endpoint. Calls count if they end after the fault, and \
+             begin at most {COUNTED:?} after it. Counts are sums of {} rounds. A round ends at the \
+             last deadline. Each of {WATCHERS} watchers has its own stream, and watches again \
+             after an error; half of them require a leader. A watcher is current while it has a \
+             write that began within the last {LAG_MAX:?}",
+            self.overlap, self.rounds
+        )
+    }
+}
+
+impl Scenario {
+    /// The fault that has the same needs.
+    fn fault(self) -> Fault {
+        match self {
+            Self::Kill | Self::Full | Self::Restart => Fault::Kill,
+            Self::Cut | Self::CutIncoming | Self::CutOutgoing | Self::OneEndpoint => Fault::Cut,
+            Self::Stall => Fault::Stall,
+            Self::FreezeRust | Self::FreezeProxy => Fault::Freeze,
+        }
+    }
+
+    fn deadline(self) -> Duration {
+        if self == Self::OneEndpoint { LONG_DEADLINE } else { DEADLINE }
+    }
+
+    /// Runs a round that hits the member at this distance from the leader's position.
+    fn run(self, setup: Setup<'_>, offset: usize) -> Result<Seen, Broken> {
+        // Variables are dropped in reverse order, so the members end before their disks.
+        let (link, mut disks) = (setup.fault.networks(setup.lane, MEMBERS)?, Vec::new());
+        let mut cluster = setup.prepare(link.as_ref());
+        for member in cluster.members.iter_mut().filter(|_| self == Self::Full) {
+            let disk = Disk::temporary().ok_or(Broken("a full disk needs FUSE".to_owned()))?;
+            member.data_dir = disk.path().join("data");
+            disks.push(disk);
+        }
+        cluster.start_all();
+        let (leader, _) = setup.wait_until_connected(&mut cluster)?;
+        let position = (leader + offset) % MEMBERS;
+        let (endpoints, _proxy) = self.endpoints(&cluster, position);
+
+        let (runtime, mut go) = (Builder::new_current_thread().enable_all().build()?, None);
+        let rust = rust_client::Calls::default();
+        if self == Self::FreezeRust {
+            let _context = runtime.enter();
+            rust.start(endpoints, DEADLINE).map_err(|error| Broken(error.to_string()))?;
+        } else {
+            go = Some(self.start_go(&cluster, &endpoints)?);
+        }
+        let load_until = |end: Duration| {
+            while let Some(left) = end.checked_sub(now()) {
+                check_signals(setup.interrupted)?;
+                runtime.block_on(async { sleep(left.min(TICK)).await });
+            }
+            Ok::<_, Broken>(())
+        };
+        load_until(now() + WARMUP.mul_f64(1.0 + fastrand::f64()))?;
+        if cluster.leader() != leader {
+            return Err(Broken("the leader changed before the fault".to_owned()));
+        }
+
+        let (member, mut fault, mut hit) = (&mut cluster.members[position], now(), None);
+        let router = || link.as_ref().expect("a cut has its networks");
+        match self {
+            Self::CutIncoming => router().set(Weather::CUT, |_, to| to == position),
+            Self::CutOutgoing => router().set(Weather::CUT, |from, _| from == position),
+            Self::Full => disks[position].fill(0),
+            Self::Restart => member.restart_as(&setup.side.server),
+            Self::OneEndpoint => {
+                router().cut_off(position);
+                load_until(fault + PARTITION)?;
+                router().set(Weather::CALM, |_, _| true);
+            }
+            _ => hit = Some(setup.fault.hit(member, position, link.as_ref())),
+        }
+        if let Some(hit) = &mut hit {
+            eventually(PATIENCE, "the fault", || match hit.has_begun() {
+                Ok(false) => Err("strace has not attached"),
+                other => Ok(other),
+            })?;
+            fault = now();
+        }
+        let end = fault + COUNTED + self.deadline();
+        load_until(end + TICK)?;
+
+        let calls = if go.is_some() { GoCall::read_all(cluster.path()) } else { rust.take() };
+        let mut seen = Seen::new(&calls, fault, end);
+        seen.violation = go.and_then(|mut go| go.ask("revision").err());
+        // `ETCDD_KEEP` keeps this file beside the logs.
+        let name = &cluster.members[position].name;
+        save(cluster.path(), "fault", &format!("{} {name} at {fault:?}: {seen}\n", self.name()))?;
+        Ok(seen)
+    }
+
+    /// The client's endpoints, and its proxy. The hit member is the first, so that it is in use.
+    fn endpoints(self, cluster: &Cluster, position: usize) -> (Vec<String>, Option<Relay>) {
+        let mut all = cluster.endpoints();
+        all.rotate_left(position);
+        match self {
+            Self::OneEndpoint => (all[..1].to_vec(), None),
+            Self::FreezeProxy => {
+                let proxy = Relay::proxy(cluster.members[position].server(), &all, &[]);
+                (vec![proxy.url.clone()], Some(proxy))
+            }
+            _ => (all, None),
+        }
+    }
+
+    fn start_go(self, cluster: &Cluster, endpoints: &[String]) -> Result<GoClients, Broken> {
+        let flags = [
+            format!("--rate={PER_SECOND}"),
+            format!("--watchers={WATCHERS}"),
+            format!("--timeout={:?}", self.deadline()),
+            "--lease-holders=0".to_owned(),
+        ];
+        let mut clients = GoClients::spawn(cluster.path(), &flags);
+        clients.ask(&format!("begin {}", endpoints.join(","))).map_err(Broken)?;
+        clients.ask("served").map_err(Broken)?;
+        Ok(clients)
+    }
+}

@@ -1,0 +1,89 @@
+//! A load like that of the Go program, on etcdd's client.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Client, Error, Get, Keys, Options, Put, Txn, Watch};
+use nemesis::GoCall;
+use parking_lot::Mutex;
+use tokio::time::{interval, sleep};
+
+use super::seen::{PER_SECOND, WATCHERS, now};
+
+/// Its value is the time at which its write began, in microseconds.
+const KEY: &str = "key";
+
+/// The pause of a watcher after an error, as in the Go program.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The calls and events so far, in the form in which the Go program records them.
+#[derive(Clone, Default)]
+pub(super) struct Calls(Arc<Mutex<Vec<GoCall>>>);
+
+impl Calls {
+    /// Starts the load on the current runtime. It ends with the runtime.
+    pub(super) fn start(
+        &self,
+        mut endpoints: Vec<String>,
+        deadline: Duration,
+    ) -> Result<(), Error> {
+        let client = Client::new(Options::new(endpoints.clone()))?.with_timeout(Some(deadline));
+        for number in 0..WATCHERS {
+            let own = client.separate(endpoints.clone())?;
+            let own = if number % 2 == 1 { own.requiring_leader() } else { own };
+            tokio::spawn(self.clone().watch(own, number));
+            endpoints.rotate_left(1);
+        }
+        let (calls, mut ticks) = (self.clone(), interval(Duration::from_secs(1) / PER_SECOND));
+        tokio::spawn(async move {
+            for turn in (0..4).cycle() {
+                ticks.tick().await;
+                tokio::spawn(calls.clone().call(client.clone(), turn));
+            }
+        });
+        Ok(())
+    }
+
+    pub(super) fn take(&self) -> Vec<GoCall> {
+        mem::take(&mut *self.0.lock())
+    }
+
+    async fn call(self, client: Client, turn: u8) {
+        let began = now();
+        let put = Put::new(KEY, began.as_micros().to_string());
+        let error = match turn {
+            0 => client.put(put).await.err(),
+            2 => client.txn(Txn::new().then([put.into()])).await.err(),
+            _ => client.get(Get::new(Keys::one(KEY))).await.err(),
+        };
+        self.record(None, began, error);
+    }
+
+    async fn watch(self, client: Client, number: usize) {
+        let mut next = 1;
+        loop {
+            if let Err(error) = self.follow(&client, number, &mut next).await {
+                self.record(Some(number), now(), Some(error));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn follow(&self, client: &Client, number: usize, next: &mut i64) -> Result<(), Error> {
+        let mut watcher = client.watch(Watch::new(Keys::one(KEY)).start_revision(*next)).await?;
+        while let Some(response) = watcher.next().await {
+            for pair in response?.events.into_iter().filter_map(|event| event.kv) {
+                let began = String::from_utf8_lossy(&pair.value).parse().expect("values are times");
+                self.record(Some(number), Duration::from_micros(began), None);
+                *next = pair.mod_revision + 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn record(&self, watcher: Option<usize>, began: Duration, error: Option<Error>) {
+        let (latency, error) = (now().saturating_sub(began), error.map(|error| error.to_string()));
+        self.0.lock().push(GoCall { watcher, began, latency, error });
+    }
+}
