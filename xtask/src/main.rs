@@ -6,6 +6,7 @@ mod bench;
 mod build;
 mod dist;
 mod features;
+mod fuzz;
 mod image;
 mod integration;
 mod nemesis;
@@ -27,10 +28,11 @@ struct Task {
     run: fn(&[String]) -> Result<(), String>,
 }
 
-const TASKS: [Task; 12] = [
+const TASKS: [Task; 13] = [
     Task { name: "bench", does: bench::DOES, run: bench::run },
     Task { name: "dist", does: dist::DOES, run: dist::run },
     Task { name: "features", does: features::DOES, run: features::run },
+    Task { name: "fuzz", does: fuzz::DOES, run: fuzz::run },
     Task { name: "image", does: image::DOES, run: image::run },
     Task { name: "integration", does: integration::DOES, run: integration::run },
     Task { name: "nemesis", does: nemesis::DOES, run: nemesis::run },

@@ -118,9 +118,10 @@ fn is_offered(package: &Package) -> bool {
     OFFERED.contains(&crate_name(package))
 }
 
-/// `planted` compiles bugs in, and is only for the simulator.
+/// `planted` compiles bugs in, and is only for the simulator. `fuzzing` opens private parsers.
 fn offered_features(package: &Package) -> impl Iterator<Item = &String> {
-    package.features.keys().filter(|feature| is_offered(package) && *feature != "planted")
+    let is_internal = |feature: &str| ["fuzzing", "planted"].contains(&feature);
+    package.features.keys().filter(move |feature| is_offered(package) && !is_internal(feature))
 }
 
 fn required_dependencies(package: &Package) -> impl Iterator<Item = &Dependency> {

@@ -30,8 +30,8 @@ const POWERCUT: &str = "crates/powercut";
 const FOR_ALL_TESTS: [&str; 2] = [HARNESS, POWERCUT];
 
 /// The lowest layer comes first. To allow another dependency is a design decision: describe it in
-/// `ARCHITECTURE.md` first. Only `member` and `datadir` depend on the crates of parts, and `sim` on
-/// the parts that it runs.
+/// `ARCHITECTURE.md` first. Only `member` and `datadir` depend on the crates of parts, and `sim`
+/// and `fuzz` on the parts that they run.
 const LAYERS: &[Layer] = &[
     layer(HARNESS, &[], &[]),
     layer(POWERCUT, &[], &[]),
@@ -43,8 +43,8 @@ const LAYERS: &[Layer] = &[
     layer("crates/etcd/go", &[], &[]),
     layer("crates/etcd/bolt", &[], &[]),
     layer("crates/etcd/srv", &["crates/etcd/go"], &[]),
-    layer("crates/etcd/tls", &["crates/etcd/srv", "crates/etcd/go"], &[]),
     layer("crates/etcd/urls", &[UNITS, "crates/etcd/go"], &[]),
+    layer("crates/etcd/tls", &["crates/etcd/srv", "crates/etcd/go", "crates/etcd/urls"], &[]),
     layer("crates/etcd/locks", &["crates/etcd/proto"], &[]),
     // Contracts of the parts. `consensus` reads the log through the types of `raftlog`.
     layer("crates/backend/contract", &["crates/core/scheduler"], &[]),
@@ -697,6 +697,30 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/urls",
             "crates/server/listen",
             "integration",
+        ],
+        &[],
+    ),
+    layer(
+        "fuzz",
+        &[
+            UNITS,
+            "crates/api/gateway",
+            "crates/api/v2",
+            "crates/backend/contract",
+            "crates/client/backup",
+            "crates/core/node",
+            "crates/core/state",
+            "crates/core/upkeep",
+            "crates/etcd/bolt",
+            "crates/etcd/proto",
+            "crates/etcd/tls",
+            "crates/raftlog/contract",
+            "crates/raftlog/wal",
+            "crates/server/config",
+            "crates/server/identity",
+            "crates/transport/etcd",
+            "crates/transport/grpc",
+            "crates/transport/quic",
         ],
         &[],
     ),

@@ -4,6 +4,7 @@ use super::{Complaint, source::Source, workspace::Workspace};
 
 /// The files that may contain `unsafe`, each with the reason.
 const UNSAFE: &[(&str, &str)] = &[
+    ("crates/etcd/tls/src/x509/keys.rs", "AWS-LC is called for a curve that `aws-lc-rs` lacks"),
     ("crates/etcd/tls/src/x509/rsa.rs", "AWS-LC is called for RSA keys that `aws-lc-rs` rejects"),
     ("crates/server/identity/src/pss.rs", "AWS-LC is called for salts that `aws-lc-rs` rejects"),
     ("crates/server/profile/benches/allocator.rs", "calls allocators"),
@@ -11,6 +12,7 @@ const UNSAFE: &[(&str, &str)] = &[
     ("crates/server/profile/src/heap.rs", "implements an allocator"),
     ("crates/server/profile/src/signal.rs", "installs signal handlers and sends signals"),
     ("crates/server/profile/src/stack.rs", "walks the stack in a signal handler"),
+    ("fuzz/src/memory.rs", "implements an allocator"),
 ];
 
 pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {

@@ -24,6 +24,8 @@
 
 mod calls;
 mod deadline;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod http;
 mod json;
 mod messages;

@@ -81,7 +81,7 @@ fn take_basic(headers: &mut HeaderMap) -> Option<Basic> {
     basic
 }
 
-fn parse_basic(value: &[u8]) -> Option<Basic> {
+pub(crate) fn parse_basic(value: &[u8]) -> Option<Basic> {
     let (scheme, encoded) = str::from_utf8(value).ok()?.split_once(' ')?;
     let decoded = STANDARD.decode(encoded).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;

@@ -41,7 +41,7 @@ const INTERNAL: i32 = 300;
 /// An error with one of etcd's codes.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct KeyError {
+pub(crate) struct KeyError {
     #[serde(skip)]
     status: StatusCode,
     error_code: i32,
@@ -53,7 +53,7 @@ struct KeyError {
 
 /// The checked fields of a request.
 #[derive(Debug)]
-struct Fields {
+pub(crate) struct Fields {
     query: Query,
     /// `None` for a read or a watch.
     write: Option<Request>,
@@ -159,7 +159,7 @@ fn form_of(call: &Call) -> Result<Form, String> {
 
 impl Fields {
     /// Checks the fields in etcd's order, which decides the error if several are wrong.
-    fn of(form: &Form, verb: &Verb, key: &[u8]) -> Result<Self, KeyError> {
+    pub(crate) fn of(form: &Form, verb: &Verb, key: &[u8]) -> Result<Self, KeyError> {
         let prev_index = number(form, "prevIndex", INDEX_NOT_A_NUMBER)?;
         let wait_index = number(form, "waitIndex", INDEX_NOT_A_NUMBER)?;
         let is_set = |name: &str| flag(form, name).map(|given| given == Some(true));

@@ -27,6 +27,8 @@ mod answer;
 mod call;
 mod events;
 mod form;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod keys;
 mod members;
 mod routes;

@@ -37,6 +37,8 @@ mod catalog;
 mod commit;
 mod database;
 mod error;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod history;
 mod manifest;
 mod pending;

@@ -44,6 +44,8 @@ pub mod authority;
 mod connector;
 mod error;
 mod expiry;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod http1;
 mod names;
 mod protocol;

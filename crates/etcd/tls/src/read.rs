@@ -123,7 +123,11 @@ fn labels(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The serial numbers in a revocation list.
 pub(crate) fn revoked(file: &Path) -> Result<BTreeSet<Vec<u8>>, Error> {
-    let bytes = bytes(file)?;
+    revoked_in(file, bytes(file)?)
+}
+
+/// The serial numbers in the contents of a file with a revocation list.
+pub(crate) fn revoked_in(file: &Path, bytes: Vec<u8>) -> Result<BTreeSet<Vec<u8>>, Error> {
     let der = if bytes.starts_with(PEM_BEGIN) {
         CertificateRevocationListDer::from_pem_slice(&bytes)
             .map_err(|error| Error::pem(file, "a revocation list", &error))?
@@ -136,6 +140,10 @@ pub(crate) fn revoked(file: &Path) -> Result<BTreeSet<Vec<u8>>, Error> {
             "x509: unsupported crl version: it must be 2 (`openssl ca` writes that if its \
              configuration has crl_extensions)",
         ));
+    }
+    // The library allocates the length that an element claims, before it reads the element.
+    if !Reader::new(&der).has_valid_lengths() {
+        return Err(Error::content(file, "x509: malformed crl: it is not valid DER"));
     }
     let list = CertificateList::from_der(&der)
         .map_err(|error| Error::content(file, format!("x509: malformed crl: {error}")))?;

@@ -12,9 +12,10 @@
 //!                                   └─► policies, purposes, constraints: rules for whole chains
 //! ```
 //!
-//! There are a few differences. This module rejects keys on the curve P-224, dates before 1970, and
-//! quoted mailboxes under name constraints, and Go accepts them. Go also checks the inner fields of
-//! extensions that do not affect the result, such as the addresses of revocation lists.
+//! The tests in `fuzz/` compare both on generated chains. Only Go accepts signatures by keys on the
+//! curve P-224, dates before 1970, some violations of DER, and some addresses in excluded networks
+//! with unusual forms. Go leaves it to the handshake to reject keys of unknown kinds. Both give up
+//! after 100 signatures, but they try the candidates in different orders.
 //!
 //! AWS-LC does the cryptography. This module does not use revocation lists, etcd's flags or the
 //! network. Comments name the function in Go's source if a rule is surprising.
@@ -23,6 +24,7 @@ mod certificate;
 mod chain;
 mod constraints;
 mod hosts;
+mod keys;
 mod names;
 mod policies;
 mod reader;

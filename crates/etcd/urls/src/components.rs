@@ -7,6 +7,15 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use crate::BadUrl;
 
+/// The host of any URL, with its port. It may be empty.
+///
+/// # Errors
+///
+/// When Go rejects the URL, or its escapes are not UTF-8.
+pub fn host_of(url: &str) -> Result<String, BadUrl> {
+    Components::of(url).map(|components| components.host)
+}
+
 /// The components of a URL, without escapes.
 #[derive(Debug)]
 pub(super) struct Components {

@@ -17,5 +17,6 @@ mod members;
 #[cfg(test)]
 mod tests;
 
+pub use self::components::host_of;
 pub use self::endpoint::Target;
 pub use self::members::{BadUrl, Scheme, Url, Urls, parse_cluster};

@@ -46,7 +46,7 @@ pub(crate) fn open(directory: Directory, segment_bytes: u64) -> Result<Opened, F
 /// The number of segments before the last gap in the sequence. An install or a trim made them
 /// obsolete, and a crash undid their removal.
 fn beginning(names: &[Name]) -> usize {
-    let gap = |two: &[Name]| two[0].sequence + 1 != two[1].sequence;
+    let gap = |two: &[Name]| two[0].sequence.checked_add(1) != Some(two[1].sequence);
     names.windows(2).rposition(gap).map_or(0, |nth| nth + 1)
 }
 

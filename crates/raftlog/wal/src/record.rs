@@ -24,6 +24,9 @@ pub(crate) const LENGTH_BYTES: usize = 8;
 /// The bits of the length field that hold the length.
 const LENGTH_MASK: u64 = (1 << 56) - 1;
 
+/// No cluster reaches a higher index, and computing the following ones cannot overflow.
+const INDEX_MAX: u64 = u64::MAX >> 1;
+
 /// The kinds of records. The numbers are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -276,7 +279,7 @@ pub(crate) fn entry(data: &Bytes) -> Option<Entry> {
     Some(Entry {
         kind,
         term: Term(message.term.unwrap_or(0)),
-        index: Index(message.index.unwrap_or(0)),
+        index: index(message.index)?,
         data: message.data.unwrap_or_default(),
     })
 }
@@ -292,7 +295,7 @@ pub(crate) fn hard_state(data: &Bytes) -> Option<HardState> {
     Some(HardState {
         term: Term(message.term.unwrap_or(0)),
         vote: (vote != 0).then_some(NodeId(vote)),
-        commit: Index(message.commit.unwrap_or(0)),
+        commit: index(message.commit)?,
     })
 }
 
@@ -307,10 +310,7 @@ pub(crate) fn marker(data: &Bytes) -> Option<Marker> {
     // etcd writes the members only since version 3.5.
     let conf_state = message.conf_state.unwrap_or_default();
     Some(Marker {
-        position: Position {
-            term: Term(message.term.unwrap_or(0)),
-            index: Index(message.index.unwrap_or(0)),
-        },
+        position: Position { term: Term(message.term.unwrap_or(0)), index: index(message.index)? },
         conf_state: ConfState {
             voters: nodes(conf_state.voters),
             learners: nodes(conf_state.learners),
@@ -319,6 +319,10 @@ pub(crate) fn marker(data: &Bytes) -> Option<Marker> {
             auto_leave: conf_state.auto_leave.unwrap_or(false),
         },
     })
+}
+
+fn index(field: Option<u64>) -> Option<Index> {
+    Some(Index(field.unwrap_or(0))).filter(|index| index.0 <= INDEX_MAX)
 }
 
 #[cfg(test)]

@@ -145,7 +145,7 @@ impl ConfigFile {
         Self::parse(&bytes)
     }
 
-    fn parse(bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let syntax = |error: String| format!("error converting YAML to JSON: {error}");
         let entries = match parse(&decode(bytes).map_err(syntax)?).map_err(syntax)? {
             Yaml::Map(entries) => entries,

@@ -144,7 +144,7 @@ pub fn parse(
 }
 
 /// Why the arguments were not read to their end.
-enum Stop {
+pub(crate) enum Stop {
     Help,
 }
 
@@ -169,6 +169,19 @@ impl Settings {
     fn from_file(path: &str, mut remarks: Vec<Remark>) -> Result<Self, Misuse> {
         let file = ConfigFile::read(path).map_err(Misuse::Refused)?;
         remarks.push(Remark::File(path.to_owned()));
+        let mut settings = Self::with_values_of(file, remarks)?;
+        settings.advertise_listeners()?;
+        // Without a file, a member that listens on other client URLs must advertise some. With one,
+        // etcd advertises its default.
+        settings.given.entry("advertise-client-urls").or_insert(Origin::File);
+        Ok(settings)
+    }
+
+    /// The defaults, replaced by the values in a file.
+    pub(crate) fn with_values_of(
+        file: ConfigFile,
+        mut remarks: Vec<Remark>,
+    ) -> Result<Self, Misuse> {
         remarks.extend(file.unknown.into_iter().map(Remark::UnknownKey));
         let client_common_names = file.client_common_names;
         let mut settings = Self { client_common_names, remarks, ..Self::defaults() };
@@ -186,14 +199,10 @@ impl Settings {
                 })
             })?;
         }
-        settings.advertise_listeners()?;
-        // Without a file, a member that listens on other client URLs must advertise some. With one,
-        // etcd advertises its default.
-        settings.given.entry("advertise-client-urls").or_insert(Origin::File);
         Ok(settings)
     }
 
-    fn take_arguments(
+    pub(crate) fn take_arguments(
         &mut self,
         arguments: impl IntoIterator<Item = String>,
     ) -> Result<Option<Stop>, Misuse> {
@@ -287,7 +296,10 @@ impl Settings {
     /// Reads the variables of flags that are not given. If a flag and its variable are both set,
     /// this is an error, even if the variable is empty. Otherwise users would have to know which
     /// one counts.
-    fn take_variables(&mut self, mut variables: BTreeMap<String, String>) -> Result<(), Misuse> {
+    pub(crate) fn take_variables(
+        &mut self,
+        mut variables: BTreeMap<String, String>,
+    ) -> Result<(), Misuse> {
         // The name looks like that of a flag's variable, but etcd's images set it to their version.
         if let Some((name, value)) = variables.remove_entry("ETCD_VERSION") {
             self.remarks.push(Remark::SpecialVariable { name, value });

@@ -32,6 +32,8 @@ mod error;
 mod file;
 mod flags;
 mod former;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod gates;
 mod help;
 mod http;

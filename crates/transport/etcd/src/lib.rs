@@ -33,6 +33,8 @@
 
 mod connection;
 mod etcd;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod link;
 mod message;
 mod mixed;

@@ -93,7 +93,7 @@ fn request_for(question: Question, token: Option<&str>) -> Option<(Builder, Byte
 }
 
 /// The answer in etcd's response, or `None` if the response has none.
-fn answer_in(question: Question, reply: &Reply) -> Option<Answer> {
+pub(crate) fn answer_in(question: Question, reply: &Reply) -> Option<Answer> {
     if reply.status != StatusCode::OK {
         return refusal_in(question, reply);
     }

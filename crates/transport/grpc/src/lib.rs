@@ -48,6 +48,8 @@
 //! [`Grpc`], then `lane` and `link` for outgoing and `service` for incoming connections.
 
 mod dial;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod lane;
 mod link;
 mod service;

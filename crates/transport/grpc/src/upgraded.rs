@@ -15,7 +15,7 @@
 //! HTTP/2 also copies each entry several times. Opening with gRPC keeps earlier releases and
 //! proxies working.
 
-mod receiving;
+pub(crate) mod receiving;
 mod sending;
 
 use std::io;

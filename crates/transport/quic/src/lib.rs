@@ -57,6 +57,8 @@
 
 mod congestion;
 mod dialer;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod link;
 mod question;
 mod service;

@@ -10,11 +10,9 @@ use x509_cert::name::RdnSequence;
 use x509_cert::time::Time;
 
 use super::constraints::Constraints;
-use super::names::{Alternatives, Name};
+use super::names::{Alternatives, Name, URI};
 use super::policies::Policies;
-use super::reader::{
-    BOOLEAN, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, Reader, SEQUENCE, constructed, context,
-};
+use super::reader::{BOOLEAN, INTEGER, OCTET_STRING, Reader, SEQUENCE, constructed, context};
 use super::signature::PublicKey;
 
 /// The first bytes of the identifiers of extensions (2.5.29). The following constants are the last
@@ -100,6 +98,7 @@ impl Certificate {
             let why = "x509: inner and outer signature algorithm identifiers don't match";
             return Err(why.to_owned());
         }
+        Reader::new(algorithm).algorithm()?;
         let issuer = fields.element(SEQUENCE).ok_or("x509: malformed issuer")?;
         let issuer = Name::read(issuer.whole)?;
         let mut validity = fields.inside(SEQUENCE).ok_or("x509: malformed validity")?;
@@ -107,13 +106,17 @@ impl Certificate {
         let subject = fields.element(SEQUENCE).ok_or("x509: malformed subject")?;
         let subject = Name::read(subject.whole)?;
         let key = PublicKey::read(fields.element(SEQUENCE).ok_or("x509: malformed spki")?)?;
+        if version > 1 {
+            fields.skip_optional(context(1)).ok_or("x509: malformed issuerUniqueID")?;
+            fields.skip_optional(context(2)).ok_or("x509: malformed subjectUniqueID")?;
+        }
         let extensions = if version == 3 { extensions(fields)? } else { Extensions::default() };
-        let (signature, _) = whole.bits().ok_or("x509: malformed signature")?;
+        let signature = whole.aligned_bits().ok_or("x509: malformed signature")?;
         Ok(Self {
             der: der.to_vec(),
             signed: signed.whole.to_vec(),
             signature_algorithm: algorithm.to_vec(),
-            signature: signature.to_vec(),
+            signature,
             key,
             issuer,
             subject,
@@ -181,7 +184,9 @@ fn version(fields: &mut Reader<'_>) -> Result<u64, String> {
     if !fields.has(VERSION) {
         return Ok(1);
     }
-    let version = fields.inside(VERSION).and_then(|mut version| version.small_integer());
+    let version = fields
+        .inside(VERSION)
+        .and_then(|mut field| field.small_integer().filter(|_| field.is_empty()));
     match version.ok_or("x509: malformed version")? {
         version @ 0..=2 => Ok(version + 1),
         _ => Err("x509: invalid version".to_owned()),
@@ -194,13 +199,8 @@ fn time(fields: &mut Reader<'_>) -> Result<UnixTime, String> {
     Ok(UnixTime::since_unix_epoch(time.to_unix_duration()))
 }
 
-/// Reads the extensions from the fields after the key.
+/// Reads the extensions from the last fields.
 fn extensions(mut fields: Reader<'_>) -> Result<Extensions, String> {
-    for unique_identifier in [context(1), context(2)] {
-        if fields.has(unique_identifier) {
-            fields.any().ok_or("x509: malformed issuerUniqueID or subjectUniqueID")?;
-        }
-    }
     let mut read = Extensions::default();
     if !fields.has(constructed(3)) {
         return Ok(read);
@@ -210,7 +210,7 @@ fn extensions(mut fields: Reader<'_>) -> Result<Extensions, String> {
     let mut seen = BTreeSet::new();
     while !list.is_empty() {
         let mut extension = list.inside(SEQUENCE).ok_or("x509: malformed extension")?;
-        let id = extension.content(OBJECT_IDENTIFIER);
+        let id = extension.identifier();
         let id = id.ok_or("x509: malformed extension OID field")?;
         let is_critical = extension.has(BOOLEAN)
             && extension.boolean().ok_or("x509: malformed extension critical field")?;
@@ -241,7 +241,7 @@ impl Extensions {
         };
         if id == AUTHORITY_INFORMATION {
             never_critical("authority info access")?;
-            sequence("authority info access")?;
+            check_each(value, check_access).ok_or_else(|| bad("authority info access"))?;
             return Ok(true);
         }
         let Some([number]) = id.strip_prefix(&EXTENSIONS) else { return Ok(false) };
@@ -270,7 +270,7 @@ impl Extensions {
             EXTENDED_KEY_USAGE => {
                 let mut purposes = sequence("extended key usages")?;
                 while !purposes.is_empty() {
-                    let purpose = purposes.content(OBJECT_IDENTIFIER);
+                    let purpose = purposes.identifier();
                     let purpose = purpose.ok_or_else(|| bad("extended key usages"))?;
                     self.purposes.push(purpose.to_vec());
                 }
@@ -286,10 +286,11 @@ impl Extensions {
             }
             AUTHORITY_KEY_IDENTIFIER => {
                 never_critical("authority key identifier")?;
-                sequence("authority key identifier")?;
+                let id = sequence("authority key identifier")?.skip_optional(context(0));
+                id.ok_or_else(|| bad("authority key identifier"))?;
             }
             REVOCATION_LISTS => {
-                sequence("CRL distribution points")?;
+                check_each(value, check_point).ok_or_else(|| bad("CRL distribution points"))?;
             }
             _ => return Ok(false),
         }
@@ -304,4 +305,30 @@ impl Extensions {
         }
         Ok(())
     }
+}
+
+/// Checks a list of sequences. Their contents have no effect, but Go rejects malformed ones.
+fn check_each(value: &[u8], check: fn(Reader<'_>) -> Option<()>) -> Option<()> {
+    let mut list = Reader::new(value).inside(SEQUENCE)?;
+    while !list.is_empty() {
+        check(list.inside(SEQUENCE)?)?;
+    }
+    Some(())
+}
+
+/// Checks an address with information about the authority.
+fn check_access(mut fields: Reader<'_>) -> Option<()> {
+    fields.identifier()?;
+    fields.skip_optional(URI)
+}
+
+/// Checks a distribution point of revocation lists.
+fn check_point(mut fields: Reader<'_>) -> Option<()> {
+    if fields.has(constructed(0)) {
+        let mut names = fields.inside(constructed(0))?.inside(constructed(0))?;
+        while names.has(URI) {
+            names.any()?;
+        }
+    }
+    Some(())
 }

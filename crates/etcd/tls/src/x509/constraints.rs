@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::Certificate;
-use super::names::{Alternatives, Position, is_domain, uri_host};
-use super::reader::{Reader, SEQUENCE, constructed, context};
+use super::names::{ADDRESS, Alternatives, HOST, MAILBOX, Position, URI, is_domain, uri_host};
+use super::reader::{Reader, SEQUENCE, constructed};
 
 /// The names that an authority may certify, and those that it may not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ struct Subtrees {
 }
 
 /// A network of addresses: those that are equal in the bits of a mask.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Network {
     address: Vec<u8>,
     mask: Vec<u8>,
@@ -54,6 +54,7 @@ impl Constraints {
         if is_empty {
             return Err("x509: empty name constraints extension".to_owned());
         }
+        sort_and_prune(&mut read.permitted.networks);
         Ok((read, is_known))
     }
 
@@ -61,9 +62,13 @@ impl Constraints {
     fn check(&self, names: &Alternatives) -> Result<(), String> {
         let Self { permitted, excluded } = self;
         for address in &names.addresses {
-            let networks = [&*permitted.networks, &excluded.networks];
-            let contains = |network: &Network, _: IsIn| network.contains(*address);
-            check_name("IP address", &address.to_string(), networks, contains)?;
+            let (name, bytes) = (address.to_string(), octets(*address));
+            if !permitted.networks.is_empty() && !is_permitted(&permitted.networks, &bytes) {
+                return Err(format!("IP address {name:?} is not permitted by any constraint"));
+            }
+            check_name("IP address", &name, [&[], &excluded.networks], |network, _| {
+                network.contains(&bytes)
+            })?;
         }
         for host in &names.hosts {
             if !is_domain(host, Position::InName) {
@@ -75,7 +80,7 @@ impl Constraints {
         for uri in &names.uris {
             let host = host_of(uri)?;
             let domains = [&*permitted.uri_hosts, &excluded.uri_hosts];
-            check_name("URI", uri, domains, |domain, is_in| is_in(host, domain))?;
+            check_name("URI", uri, domains, |domain, is_in| is_in(&host, domain))?;
         }
         for mailbox in &names.mailboxes {
             let split = split_mailbox(mailbox);
@@ -119,10 +124,6 @@ fn check_name<T>(
 impl Subtrees {
     /// Reads a list of names. Returns whether all kinds of names in it are supported.
     fn read(&mut self, mut list: Reader<'_>) -> Result<bool, String> {
-        const MAILBOX: u8 = context(1);
-        const HOST: u8 = context(2);
-        const URI: u8 = context(6);
-        const ADDRESS: u8 = context(7);
         let mut is_known = true;
         while !list.is_empty() {
             // A subtree can also have a minimum and a maximum. RFC 5280 allows only their defaults.
@@ -130,8 +131,11 @@ impl Subtrees {
             let base = base.ok_or("x509: invalid NameConstraints extension")?;
             let domain = |kind| {
                 let text = std::str::from_utf8(base.content).ok().filter(|text| text.is_ascii());
-                let is_mailbox = |text: &str| kind == "rfc822Name" && split_mailbox(text).is_some();
-                text.filter(|text| is_domain(text, Position::InConstraint) || is_mailbox(text))
+                let is_valid = |text: &&str| match base.tag == MAILBOX && text.contains('@') {
+                    true => split_mailbox(text).is_some(),
+                    false => is_domain(text, Position::InConstraint),
+                };
+                text.filter(is_valid)
                     .map(str::to_owned)
                     .ok_or_else(|| format!("x509: failed to parse {kind} constraint"))
             };
@@ -169,15 +173,41 @@ impl Network {
         Ok(Self { address: address.to_vec(), mask: mask.to_vec() })
     }
 
-    fn contains(&self, address: IpAddr) -> bool {
-        let bytes = match address {
-            IpAddr::V4(address) => address.octets().to_vec(),
-            IpAddr::V6(address) => address.octets().to_vec(),
-        };
+    fn contains(&self, bytes: &[u8]) -> bool {
         let pairs = bytes.iter().zip(&self.address).zip(&self.mask);
         bytes.len() == self.address.len()
             && pairs.into_iter().all(|((byte, known), mask)| byte & mask == known & mask)
     }
+
+    /// Like `contains`, but an IPv4 address in the form of IPv6 needs a network of that form.
+    fn permits(&self, bytes: &[u8]) -> bool {
+        const MAPPED: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
+        self.contains(bytes) && bytes.starts_with(&MAPPED) == self.address.starts_with(&MAPPED)
+    }
+}
+
+fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
+/// Sorts networks, and removes those within their predecessor, as Go's `sortAndPrune` does.
+fn sort_and_prune(networks: &mut Vec<Network>) {
+    networks.sort_by(|one, other| (one.address.len(), one).cmp(&(other.address.len(), other)));
+    networks.dedup_by(|next, kept| {
+        let last = next.address.iter().zip(&next.mask).map(|(byte, mask)| byte | !mask);
+        kept.permits(&next.address) && kept.permits(&last.collect::<Vec<_>>())
+    });
+}
+
+/// Whether sorted networks permit an address. Like Go, this tries only the nearest one. That makes
+/// a difference if the address of a network has bits outside of its mask.
+fn is_permitted(networks: &[Network], bytes: &[u8]) -> bool {
+    let mut family = networks.iter().filter(|network| network.address.len() == bytes.len());
+    let nearest = family.clone().rfind(|network| *network.address <= *bytes);
+    nearest.or_else(|| family.next()).is_some_and(|network| network.permits(bytes))
 }
 
 /// Whether all bytes after the first incomplete byte of a mask are zero.
@@ -224,11 +254,11 @@ fn after_first_label(name: &str) -> Option<&str> {
 }
 
 /// The host of a URI, which must be a name.
-fn host_of(uri: &str) -> Result<&str, String> {
+fn host_of(uri: &str) -> Result<String, String> {
     let host = uri_host(uri).unwrap_or_default();
     let host = match host.rsplit_once(':') {
         Some((host, _)) if !host.ends_with(']') && !host.starts_with('[') => host,
-        _ => host,
+        _ => &host,
     };
     if host.is_empty() {
         return Err(format!("URI with empty host ({uri:?}) cannot be matched against constraints"));
@@ -236,18 +266,29 @@ fn host_of(uri: &str) -> Result<&str, String> {
     if host.starts_with('[') || host.parse::<IpAddr>().is_ok() {
         return Err(format!("URI with IP ({uri:?}) cannot be matched against constraints"));
     }
-    Ok(host)
+    if host.contains([':', ']']) || !is_domain(host, Position::InName) {
+        return Err(format!("cannot parse URI host {host:?}"));
+    }
+    Ok(host.to_owned())
 }
 
-/// Splits a mailbox at its `@`. Returns `None` for mailboxes with quotes, which are not supported.
-/// So they are rejected if there are constraints.
-fn split_mailbox(mailbox: &str) -> Option<(&str, &str)> {
-    let (local, domain) = mailbox.split_once('@')?;
-    let is_atom = |atom: &str| {
-        let is_allowed =
-            |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte);
-        !atom.is_empty() && atom.bytes().all(is_allowed)
+/// The local part of a mailbox without quotes and escapes, and its domain (RFC 2821, 4.1.2).
+fn split_mailbox(mailbox: &str) -> Option<(String, &str)> {
+    let is_quoted = mailbox.starts_with('"');
+    let (mut rest, mut local) = (mailbox[usize::from(is_quoted)..].chars(), String::new());
+    let domain = loop {
+        local.push(match (rest.next()?, is_quoted) {
+            ('"', true) => break rest.as_str().strip_prefix('@')?,
+            ('@', false) => break rest.as_str(),
+            ('\\', _) => rest.next()?,
+            (c, true) if c != '\t' => c,
+            (c, false) if c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~.".contains(c) => c,
+            _ => return None,
+        });
     };
-    let is_mailbox = local.split('.').all(is_atom) && is_domain(domain, Position::InName);
-    is_mailbox.then_some((local, domain))
+    let is_valid = match is_quoted {
+        true => !local.contains(['\0', '\n', '\r']),
+        false => !local.split('.').any(str::is_empty),
+    };
+    (is_valid && is_domain(domain, Position::InName)).then_some((local, domain))
 }

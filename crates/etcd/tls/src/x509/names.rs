@@ -3,7 +3,13 @@
 
 use std::net::IpAddr;
 
-use super::reader::{OBJECT_IDENTIFIER, Reader, SEQUENCE, SET, context};
+use super::reader::{Reader, SEQUENCE, SET, context};
+
+/// The tags of alternative names, and of their constraints.
+pub(super) const MAILBOX: u8 = context(1);
+pub(super) const HOST: u8 = context(2);
+pub(super) const URI: u8 = context(6);
+pub(super) const ADDRESS: u8 = context(7);
 
 /// The attribute of the common name: 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -37,7 +43,7 @@ impl Name {
             while !attributes.is_empty() {
                 let bad = |what| format!("x509: invalid RDNSequence: invalid attribute{what}");
                 let mut attribute = attributes.inside(SEQUENCE).ok_or_else(|| bad(""))?;
-                let kind = attribute.content(OBJECT_IDENTIFIER).ok_or_else(|| bad(" type"))?;
+                let kind = attribute.identifier().ok_or_else(|| bad(" type"))?;
                 let value = attribute.any().ok_or_else(|| bad(" value"))?;
                 let value = text(value.tag, value.content);
                 let value = value.map_err(|why| {
@@ -106,10 +112,6 @@ pub(super) struct Alternatives {
 
 impl Alternatives {
     pub(super) fn read(der: &[u8]) -> Result<Self, String> {
-        const MAILBOX: u8 = context(1);
-        const HOST: u8 = context(2);
-        const URI: u8 = context(6);
-        const ADDRESS: u8 = context(7);
         let mut read = Self { der: der.to_vec(), ..Self::default() };
         let names = Reader::new(der).inside(SEQUENCE);
         let mut names = names.ok_or("x509: invalid subject alternative names")?;
@@ -125,7 +127,7 @@ impl Alternatives {
                 HOST => read.hosts.push(text("dNSName")?),
                 URI => {
                     let uri = text("uniformResourceIdentifier")?;
-                    if !uri_host(&uri).is_some_and(|host| is_domain(host, Position::InName)) {
+                    if !uri_host(&uri).is_some_and(|host| is_domain(&host, Position::InName)) {
                         return Err(format!("x509: cannot parse URI {uri:?}: invalid domain"));
                     }
                     read.uris.push(uri);
@@ -154,19 +156,13 @@ pub(super) fn address(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// The host of a URI with its port, which may be empty. Returns `None` if the text is not a URI.
-pub(super) fn uri_host(uri: &str) -> Option<&str> {
-    if uri.bytes().any(|byte| byte <= b' ' || byte == 0x7f) {
-        return None;
-    }
-    let Some((scheme, rest)) = uri.split_once(':') else { return Some("") };
-    let is_scheme = scheme.starts_with(|letter: char| letter.is_ascii_alphabetic())
-        && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
-    if !is_scheme {
-        return None;
-    }
-    let Some(rest) = rest.strip_prefix("//") else { return Some("") };
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    Some(authority.rsplit_once('@').map_or(authority, |(_, host)| host))
+pub(super) fn uri_host(uri: &str) -> Option<String> {
+    // `urls` demands UTF-8, and Go does not. So each escape beyond ASCII becomes that of a control
+    // character. In a certificate, both are invalid in the host and valid elsewhere.
+    let uri = "89abcdefABCDEF"
+        .chars()
+        .fold(uri.to_owned(), |uri, digit| uri.replace(&format!("%{digit}"), "%1"));
+    urls::host_of(&uri).ok()
 }
 
 /// The place where a domain occurs. Only in a constraint may it begin with a dot.

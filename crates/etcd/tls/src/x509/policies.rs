@@ -32,7 +32,7 @@ impl Policies {
         let mut policies = Reader::new(value).inside(SEQUENCE).ok_or(BAD)?;
         while !policies.is_empty() {
             let mut policy = policies.inside(SEQUENCE).ok_or(BAD)?;
-            let id = policy.content(OBJECT_IDENTIFIER).ok_or(BAD)?;
+            let id = policy.long_identifier().ok_or(BAD)?;
             if !self.ids.insert(id.to_vec()) {
                 return Err(BAD.to_owned());
             }

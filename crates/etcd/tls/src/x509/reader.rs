@@ -10,6 +10,9 @@ pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(super) const SET: u8 = 0x31;
 
+/// The whole element NULL.
+pub(super) const NULL: &[u8] = &[0x05, 0];
+
 /// The tag `[n]` of a primitive element.
 pub(super) const fn context(number: u8) -> u8 {
     0x80 | number
@@ -69,6 +72,55 @@ impl<'a> Reader<'a> {
         self.content(tag).map(Self)
     }
 
+    /// Whether each element, at any depth, ends within the one around it.
+    pub(crate) fn has_valid_lengths(self) -> bool {
+        const CONTAINS_OTHERS: u8 = 0x20;
+        let mut open = vec![self];
+        while let Some(mut reader) = open.pop() {
+            if !reader.is_empty() {
+                let Some(element) = reader.any() else { return false };
+                open.push(reader);
+                open.extend((element.tag & CONTAINS_OTHERS != 0).then_some(Self(element.content)));
+            }
+        }
+        true
+    }
+
+    /// Skips the next element if it has this tag. Returns `None` if it is then malformed.
+    pub(super) fn skip_optional(&mut self, tag: u8) -> Option<()> {
+        if self.has(tag) { self.any().map(drop) } else { Some(()) }
+    }
+
+    /// The content of the next element as an object identifier. As in Go, its numbers must have at
+    /// most 31 bits.
+    pub(super) fn identifier(&mut self) -> Option<&'a [u8]> {
+        let fits = |number: &[u8]| number.len() < 5 || (number.len() == 5 && number[0] < 0x88);
+        self.long_identifier().filter(|id| numbers(id).all(fits))
+    }
+
+    /// The content of the next element as an object identifier with numbers of any size.
+    pub(super) fn long_identifier(&mut self) -> Option<&'a [u8]> {
+        let id = self.content(OBJECT_IDENTIFIER)?;
+        (*id.last()? < 0x80 && numbers(id).all(|number| number[0] != 0x80)).then_some(id)
+    }
+
+    /// The next elements as an algorithm: its identifier, and its parameters if it has any.
+    pub(super) fn algorithm(&mut self) -> Result<(&'a [u8], &'a [u8]), &'static str> {
+        let id = self.identifier().ok_or("x509: malformed OID")?;
+        if self.is_empty() {
+            return Ok((id, &[]));
+        }
+        Ok((id, self.any().ok_or("x509: malformed parameters")?.whole))
+    }
+
+    /// The next element as a bit string, with its unused bits moved from the end to the beginning.
+    /// Go reads keys and signatures in this way.
+    pub(super) fn aligned_bits(&mut self) -> Option<Vec<u8>> {
+        let (bytes, unused) = self.bits()?;
+        let pairs = [0].iter().chain(bytes).zip(bytes);
+        Some(pairs.map(|(high, low)| (u16::from_be_bytes([*high, *low]) >> unused) as u8).collect())
+    }
+
     /// The next element as a Boolean.
     pub(super) fn boolean(&mut self) -> Option<bool> {
         match self.content(BOOLEAN)? {
@@ -106,6 +158,11 @@ pub(super) fn small(bytes: &[u8]) -> Option<u64> {
     }
     let bytes = if bytes[0] == 0 { &bytes[1..] } else { bytes };
     (bytes.len() < 8).then(|| bytes.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte)))
+}
+
+/// The numbers of an object identifier. Each byte has seven bits, and a flag if another follows.
+fn numbers(id: &[u8]) -> impl Iterator<Item = &[u8]> {
+    id.split_inclusive(|byte| *byte < 0x80)
 }
 
 fn is_minimal(bytes: &[u8]) -> bool {

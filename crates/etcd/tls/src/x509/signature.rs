@@ -6,8 +6,8 @@ use rustls::pki_types::{SignatureVerificationAlgorithm, alg_id};
 use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
 
 use super::Certificate;
-use super::reader::{Element, OBJECT_IDENTIFIER, Reader, SEQUENCE, constructed};
-use super::rsa;
+use super::reader::{Element, NULL, OBJECT_IDENTIFIER, Reader, SEQUENCE, constructed};
+use super::{keys, rsa};
 
 /// Prefixes of identifiers of algorithms, with tag and length.
 const ECDSA: &[u8] = &[0x06, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3];
@@ -16,7 +16,6 @@ const RSA: &[u8] = &[0x06, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
 const ECDSA_SHA1: &[u8] = &[0x06, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 1];
 /// 1.3.14.3.2.29, another name of `sha1WithRSAEncryption`.
 const RSA_SHA1_OF_ISO: &[u8] = &[0x06, 5, 0x2b, 0x0e, 3, 2, 0x1d];
-const NULL: &[u8] = &[0x05, 0];
 /// The last byte of algorithms that begin with [`RSA`].
 const RSA_MD5: u8 = 4;
 const RSA_SHA1: u8 = 5;
@@ -51,13 +50,10 @@ impl PublicKey {
         let mut fields = Reader::new(der.content);
         let algorithm = fields.content(SEQUENCE);
         let algorithm = algorithm.ok_or("x509: malformed public key algorithm identifier")?;
-        let (bytes, _) = fields.bits().ok_or("x509: malformed subjectPublicKey")?;
-        let key =
-            Self { der: der.whole.to_vec(), algorithm: algorithm.to_vec(), bytes: bytes.to_vec() };
-        if algorithm.starts_with(identifier(&alg_id::RSA_ENCRYPTION)) && !key.is_rsa() {
-            return Err("x509: RSA key missing NULL parameters".to_owned());
-        }
-        Ok(key)
+        let (id, parameters) = Reader::new(algorithm).algorithm()?;
+        let bytes = fields.aligned_bits().ok_or("x509: malformed subjectPublicKey")?;
+        keys::check(id, parameters, &bytes)?;
+        Ok(Self { der: der.whole.to_vec(), algorithm: algorithm.to_vec(), bytes })
     }
 
     /// Whether the key is of a kind that can sign certificates and handshakes.
@@ -161,6 +157,9 @@ fn verify(
     message: &[u8],
     signature: &[u8],
 ) -> bool {
+    if key.is_rsa() && !keys::has_usable_exponent(&key.bytes) {
+        return false;
+    }
     if key.rsa_bits().is_some_and(rsa::is_unusual) {
         let scheme = rsa::Scheme::of(&algorithm.signature_alg_id());
         return scheme.is_some_and(|scheme| rsa::verify(&key.bytes, scheme, message, signature));

@@ -96,7 +96,7 @@ async fn ping(mut socket: impl AsyncWrite + Unpin) -> io::Result<Infallible> {
 }
 
 /// Each frame gets a buffer of its own size, because its entries can stay in memory for long.
-async fn read_frames(
+pub(crate) async fn read_frames(
     socket: impl AsyncRead + Unpin,
     bytes_max: usize,
     on_progress: impl Fn(),

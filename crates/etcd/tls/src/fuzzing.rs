@@ -1,0 +1,34 @@
+//! The parsers and the verifier, for fuzzing. This module can change in any release.
+
+use std::path::Path;
+
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::UnixTime;
+
+use crate::read;
+use crate::x509::{Authorities, Certificate, Usage};
+
+/// Verifies the first of the `sent` certificates: for a server with this host, or for a client if
+/// the host is empty. Returns the common name.
+pub fn verify(
+    sent: &[Vec<u8>],
+    trusted: &[Vec<u8>],
+    host: &str,
+    now: UnixTime,
+) -> Result<String, String> {
+    let read_all = |all: &[Vec<u8>]| {
+        all.iter().map(|der| Certificate::read(der)).collect::<Result<Vec<_>, _>>()
+    };
+    let (sent, authorities) = (read_all(sent)?, Authorities::new(read_all(trusted)?));
+    let (certificate, others) = sent.split_first().ok_or("there is no certificate")?;
+    assert!(!certificate.title().is_empty(), "the log can name every certificate");
+    let usage = if host.is_empty() { Usage::Client } else { Usage::Server(host) };
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+    authorities.verify(certificate, others, usage, now, algorithms).map_err(|error| error.why)?;
+    Ok(certificate.common_name().to_owned())
+}
+
+/// Whether the contents of a file are a revocation list.
+pub fn is_revocation_list(bytes: &[u8]) -> bool {
+    read::revoked_in(Path::new("list"), bytes.to_vec()).is_ok()
+}

@@ -1,0 +1,87 @@
+//! Checks public keys, as Go's `parsePublicKey` does.
+//!
+//! A malformed key makes its certificate malformed, even if no chain uses the key.
+
+use std::ptr;
+
+use aws_lc_sys as aws_lc;
+
+use super::reader::{NULL, Reader, SEQUENCE};
+
+/// The identifiers of the kinds of keys that Go parses in certificates.
+const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
+const DSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x38, 4, 1];
+const ECDSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
+const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
+
+/// The identifiers of curves.
+const P224: &[u8] = &[0x2b, 0x81, 4, 0, 33];
+const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
+const P384: &[u8] = &[0x2b, 0x81, 4, 0, 34];
+const P521: &[u8] = &[0x2b, 0x81, 4, 0, 35];
+
+/// The first byte of a point with both coordinates.
+const UNCOMPRESSED: u8 = 4;
+
+/// Checks a key with this algorithm. Keys of unknown kinds pass.
+pub(super) fn check(id: &[u8], parameters: &[u8], key: &[u8]) -> Result<(), &'static str> {
+    match id {
+        RSA if parameters != NULL => Err("x509: RSA key missing NULL parameters"),
+        RSA => exponent(key).map(drop).ok_or("x509: invalid RSA public key"),
+        DSA => check_dsa(parameters, key).ok_or("x509: invalid DSA public key"),
+        ECDSA => check_point(parameters, key),
+        ED25519 if !parameters.is_empty() || key.len() != 32 => {
+            Err("x509: invalid Ed25519 public key")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether Go verifies signatures with the exponent of this RSA key. AWS-LC allows two more bits.
+pub(super) fn has_usable_exponent(key: &[u8]) -> bool {
+    exponent(key).is_some_and(|exponent| exponent.len() <= size_of::<i32>())
+}
+
+/// The exponent of a well-formed RSA key, in two's complement.
+fn exponent(key: &[u8]) -> Option<&[u8]> {
+    let mut fields = Reader::new(key).inside(SEQUENCE)?;
+    positive(&mut fields)?;
+    positive(&mut fields).filter(|exponent| exponent.len() <= size_of::<i64>())
+}
+
+fn check_dsa(parameters: &[u8], key: &[u8]) -> Option<()> {
+    positive(&mut Reader::new(key))?;
+    let mut numbers = Reader::new(parameters).inside(SEQUENCE)?;
+    (0..3).try_for_each(|_| positive(&mut numbers).map(drop))
+}
+
+fn positive<'a>(fields: &mut Reader<'a>) -> Option<&'a [u8]> {
+    fields.integer().filter(|number| number[0] < 0x80 && *number != [0])
+}
+
+#[expect(unsafe_code, reason = "`aws-lc-rs` does not have the curve P-224")]
+fn check_point(parameters: &[u8], key: &[u8]) -> Result<(), &'static str> {
+    let group = match Reader::new(parameters).identifier() {
+        Some(P224) => aws_lc::EC_group_p224,
+        Some(P256) => aws_lc::EC_group_p256,
+        Some(P384) => aws_lc::EC_group_p384,
+        Some(P521) => aws_lc::EC_group_p521,
+        Some(_) => return Err("x509: unsupported elliptic curve"),
+        None => return Err("x509: invalid ECDSA parameters"),
+    };
+    // SAFETY: the group is static, and the slice is as long as it says. The point is used only if
+    // it is not null, and is freed once. The library accepts null as the context, and for freeing.
+    let is_on_curve = unsafe {
+        let point = aws_lc::EC_POINT_new(group());
+        let (data, length) = (key.as_ptr(), key.len());
+        let is_read = !point.is_null()
+            && aws_lc::EC_POINT_oct2point(group(), point, data, length, ptr::null_mut()) == 1;
+        aws_lc::EC_POINT_free(point);
+        is_read
+    };
+    if is_on_curve && key.starts_with(&[UNCOMPRESSED]) {
+        Ok(())
+    } else {
+        Err("x509: invalid ECDSA public key")
+    }
+}

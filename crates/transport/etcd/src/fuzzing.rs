@@ -1,0 +1,32 @@
+//! The parsers of this crate, for fuzzing.
+
+use axum::http::StatusCode;
+use bytes::Bytes;
+use units::NodeId;
+use upkeep::question::{Answer, Question};
+
+use crate::connection::Reply;
+use crate::stream::{StreamDecoder, StreamKind};
+use crate::{message, questions};
+
+/// The frames before the first error, for each kind of stream that could consist of these chunks.
+pub fn frames(chunks: &[&[u8]], from: NodeId, to: NodeId, bytes_max: usize) -> [Vec<Bytes>; 2] {
+    StreamKind::ALL.map(|kind| {
+        let (mut decoder, mut frames) = (StreamDecoder::new(kind, from, to, bytes_max), Vec::new());
+        for chunk in chunks {
+            decoder.push(chunk);
+            while let Some(polled) = decoder.poll().transpose() {
+                let Ok((_, frame)) = polled.and_then(message::to_frame) else { return frames };
+                frames.push(frame);
+            }
+        }
+        frames
+    })
+}
+
+/// The answer in the body of etcd's response, if that has either succeeded or failed.
+pub fn answer(question: Question, body: &Bytes) -> Option<Answer> {
+    let mut statuses = [StatusCode::OK, StatusCode::NOT_FOUND].into_iter();
+    statuses
+        .find_map(|status| questions::answer_in(question, &Reply { status, body: body.clone() }))
+}

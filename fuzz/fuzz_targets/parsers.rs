@@ -1,0 +1,42 @@
+//! Runs the target in `ETCDD_FUZZ_TARGET` with libFuzzer.
+//!
+//! If `ETCDD_FUZZ_SEEDS` names a folder, the program instead writes the seeds of each target into a
+//! folder below it, and prints the names of the targets.
+#![no_main]
+
+use std::path::Path;
+use std::sync::LazyLock;
+use std::{env, fs, io, panic, process};
+
+use fuzz::{TARGETS, Target};
+
+static TARGET: LazyLock<&Target> = LazyLock::new(|| {
+    let name = env::var("ETCDD_FUZZ_TARGET").unwrap_or_default();
+    Target::named(&name).expect("ETCDD_FUZZ_TARGET names a target")
+});
+
+libfuzzer_sys::fuzz_target!(init: prepare(), |input: &[u8]| {
+    TARGET.check(input);
+});
+
+fn prepare() {
+    // The library's hook aborts even at a panic that the parser of YAML catches. Without the hook,
+    // the library still aborts at each panic that leaves a check.
+    drop(panic::take_hook());
+    if let Some(folder) = env::var_os("ETCDD_FUZZ_SEEDS") {
+        write_seeds(Path::new(&folder)).expect("the folder is writable");
+        process::exit(0);
+    }
+}
+
+fn write_seeds(folder: &Path) -> io::Result<()> {
+    for target in TARGETS {
+        let folder = folder.join(target.name);
+        fs::create_dir_all(&folder)?;
+        for (number, seed) in target.seeds().iter().enumerate() {
+            fs::write(folder.join(format!("seed-{number}")), seed)?;
+        }
+        println!("{}", target.name);
+    }
+    Ok(())
+}

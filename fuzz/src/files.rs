@@ -1,0 +1,203 @@
+//! Files: etcd's log, bbolt's databases, and the manifests of backups.
+
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+
+use backup::Manifest;
+use fastrand::Rng;
+use raftlog::Opened;
+use raftlog_wal::Wal;
+use raftlog_wal::files::{Files, SimulatedDisk};
+use serde_json::json;
+use tempfile::NamedTempFile;
+use units::{Entry, Index};
+
+use crate::input::{join, number, pick, split, word};
+use crate::protobuf::{delimited, numbers};
+
+/// The types of the log's records.
+const METADATA: u8 = 1;
+const ENTRY: u8 = 2;
+const STATE: u8 = 3;
+const CHECKSUM: u8 = 4;
+const MARKER: u8 = 5;
+/// Stands in the place of a type for bytes that are written without a frame.
+const UNFRAMED: u8 = 0;
+/// Small, because the log allocates its last segment.
+const SEGMENT_BYTES: u64 = 512;
+
+/// The size of the pages that `bolt` writes.
+const PAGE_BYTES: usize = 4096;
+/// Twice the size of the largest generated database.
+const PAGES_MAX: usize = 32;
+
+/// A log. Each section is the type and the data of a record. A checksum record begins a segment.
+pub(crate) fn log(random: &mut Rng) -> Vec<u8> {
+    let record = |kind, fields: &[u64]| [vec![kind], numbers(fields)].concat();
+    let head = [vec![CHECKSUM], record(METADATA, &[1, 2])];
+    let (mut term, mut index) = (1, number(random));
+    let mut records = head.to_vec();
+    records.extend([record(MARKER, &[index, term]), record(STATE, &[term, 1, index])]);
+    for _ in 0..random.u8(..12) {
+        match random.u8(..8) {
+            0 => records.extend(head.clone()),
+            1 => records
+                .push([record(MARKER, &[index, term]), delimited(3, numbers(&[1, 2]))].concat()),
+            2 => records.push(record(STATE, &[term, 1, index])),
+            _ => {
+                (term, index) = (term + random.u64(..2), index.wrapping_add(1));
+                records.push([record(ENTRY, &[0, term, index]), delimited(4, "data")].concat());
+            }
+        }
+    }
+    records.extend(random.bool().then(|| vec![UNFRAMED, 16, 0, 0, 0, 0, 0, 0, 0, 8, ENTRY]));
+    join(&records)
+}
+
+/// A log that can be opened can be read, and is the same when it is opened again.
+pub(crate) fn check_log(input: &[u8]) -> bool {
+    let (disk, directory) = (SimulatedDisk::new(0), Path::new("/wal"));
+    disk.create_dir(directory).expect("the disk has no faults");
+    for (sequence, bytes) in segments(input).iter().enumerate() {
+        // With these indexes in their names, no segment counts as trimmed.
+        let first = if sequence == 0 { 0 } else { u64::MAX };
+        let file = disk.create(&directory.join(format!("{sequence:016x}-{first:016x}.wal")));
+        file.and_then(|file| file.write_at(bytes, 0)).expect("the disk has no faults");
+    }
+    let open = || Wal::open(Arc::new(disk.clone()), directory, SEGMENT_BYTES);
+    let contents = |opened: Opened| (entries_of(&opened), opened.hard_state, opened.marker);
+    let Ok(first) = open().map(contents) else { return false };
+    let again = open().expect("a log that was opened can be opened again");
+    assert_eq!(again.repaired, None);
+    assert_eq!(contents(again), first);
+    true
+}
+
+/// The segments with the records of an input, and with correct lengths and checksums.
+fn segments(input: &[u8]) -> Vec<Vec<u8>> {
+    let (mut segments, mut checksum) = (Vec::<Vec<u8>>::new(), 0);
+    for (kind, data) in split(input).into_iter().filter_map(<[u8]>::split_first) {
+        segments.extend((*kind == CHECKSUM || segments.is_empty()).then(Vec::new));
+        let segment = segments.last_mut().expect("there is a segment");
+        if *kind == UNFRAMED {
+            segment.extend(data);
+            continue;
+        }
+        checksum = crc32c::crc32c_append(checksum, data);
+        let record = [numbers(&[(*kind).into(), checksum.into()]), delimited(3, data)].concat();
+        let padding = record.len().wrapping_neg() % 8;
+        let mut length = (record.len() as u64).to_le_bytes();
+        length[7] = if padding == 0 { 0 } else { 0x80 | padding as u8 };
+        segment.extend([&length[..], &record, &vec![0; padding]].concat());
+    }
+    segments
+}
+
+fn entries_of(opened: &Opened) -> Vec<Entry> {
+    let reader = opened.log.reader();
+    let (first, last) = reader.bounds();
+    let read = |index| reader.read(index, index, usize::MAX).expect("the log contains the entry");
+    (first.0..=last.0).map(Index).flat_map(read).collect()
+}
+
+/// A database. Each section is a page without the zeros at its end.
+pub(crate) fn database(random: &mut Rng) -> Vec<u8> {
+    let mut writer = bolt::Writer::new(Vec::new());
+    for bucket in ["key", "meta"] {
+        writer.bucket(bucket.as_bytes()).expect("the names ascend");
+        for key in 0..random.u8(..5) {
+            let value = vec![0; pick(random, &[0, 1, 2, 8, 8, 4100])];
+            writer.put(&[key], &value).expect("the keys ascend");
+        }
+    }
+    let (body, head) = writer.finish().expect("a vector grows");
+    let mut file = [head.pages(), body].concat();
+    if random.bool() {
+        add_freelist(&mut file);
+    }
+    let used = |page: &[u8]| page.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    join(&file.chunks(PAGE_BYTES).map(|page| &page[..used(page)]).collect::<Vec<_>>())
+}
+
+/// Appends a list with one free page, and that page. etcd can write such a list, and `bolt` cannot.
+fn add_freelist(file: &mut Vec<u8>) {
+    const KIND_AND_COUNT: u64 = 0x1_0010;
+    let (length, page) = (file.len(), (file.len() / PAGE_BYTES) as u64);
+    file.extend([page, KIND_AND_COUNT, page + 1].map(u64::to_le_bytes).concat());
+    file.resize(length + 2 * PAGE_BYTES, 0);
+    for meta in file.chunks_mut(PAGE_BYTES).take(2) {
+        meta[48..64].copy_from_slice(&[page, page + 2].map(u64::to_le_bytes).concat());
+    }
+}
+
+/// A database that passes its own check can be read in all ways.
+pub(crate) fn check_database(input: &[u8]) -> bool {
+    let mut file = NamedTempFile::new().expect("a temporary file can be created");
+    for (number, section) in split(input).into_iter().take(PAGES_MAX).enumerate() {
+        let (mut page, length) = ([0; PAGE_BYTES], section.len().min(PAGE_BYTES));
+        page[..length].copy_from_slice(&section[..length]);
+        if number < 2 {
+            // The checksum of a meta page is FNV-1a.
+            let step =
+                |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+            let checksum = page[16..72].iter().fold(0xcbf2_9ce4_8422_2325, step);
+            page[72..80].copy_from_slice(&checksum.to_le_bytes());
+        }
+        file.write_all(&page).expect("a temporary file can be written");
+    }
+    let Ok(reader) = bolt::Reader::open(file.path()) else { return false };
+    let (is_valid, read) = (reader.check().is_ok(), compare_reads(&reader));
+    assert!(!is_valid || read.is_ok(), "{read:?}");
+    is_valid
+}
+
+/// Checks that lookups find the records of a scan.
+fn compare_reads(reader: &bolt::Reader) -> Result<(), bolt::Error> {
+    for bucket in reader.buckets()? {
+        let last = reader.last(&bucket)?;
+        let records = reader.records(&bucket)?.collect::<Result<Vec<_>, _>>()?;
+        assert!(records.is_sorted_by(|one, next| one.0 < next.0));
+        assert_eq!(last.as_ref(), records.last());
+        for (key, value) in records {
+            assert_eq!(reader.get(&bucket, &key)?, Some(value));
+        }
+    }
+    Ok(())
+}
+
+/// A manifest, with or without the envelope that contains its checksum.
+pub(crate) fn manifest(random: &mut Rng) -> Vec<u8> {
+    let time = word(random, "2030-01-02T03:04:05.678Z 1969-12-31T23:59:59.9999+01:00");
+    let fields = json!({
+        "number": number(random),
+        "kind": word(random, "changes first due v2_changed limits_changed"),
+        "time": time,
+        "oldest_revision": 1,
+        "revision": number(random).cast_signed(),
+        "compact_revision": -1,
+        "hash": random.bool().then_some(7),
+        "file": "1.db",
+        "bytes": number(random),
+        "sha256": "00",
+        "chain": {
+            "first": number(random), "began": time, "snapshot_bytes": 1, "changes_bytes": 2,
+        },
+        "origin": { "cluster_id": "1f", "raft_index": 3, "auth": [true, 4], "v2_index": 5 },
+        "sample": { "key": [97], "sha256": "00" },
+    });
+    match random.bool() {
+        true => fields.to_string().into(),
+        false => backup::fuzzing::encode(&serde_json::from_value(fields).expect("it is valid")),
+    }
+}
+
+/// A manifest survives being written and read.
+pub(crate) fn check_manifest(input: &[u8]) -> bool {
+    let read =
+        backup::fuzzing::decode(input).or_else(|_| serde_json::from_slice::<Manifest>(input));
+    let Ok(manifest) = read else { return false };
+    let again = backup::fuzzing::decode(&backup::fuzzing::encode(&manifest));
+    assert_eq!(again.map(|again| again.to_json()), Ok(manifest.to_json()));
+    true
+}

@@ -1,0 +1,142 @@
+//! Both protocols between members, from the bytes of a connection to raft's messages.
+
+use bytes::Bytes;
+use fastrand::Rng;
+use node::{Intake, frame};
+use proto::raftpb::MessageType;
+use state::open::{V2Content, read_store, write_store};
+use state::{Members, Version};
+use transport_quic::fuzzing::rewritten_introduction;
+use units::NodeId;
+use upkeep::question::{Answer, LeaseAsked, Question};
+
+use crate::input::{chunks, number, pick, several};
+use crate::protobuf::{delimited, numbers, varint};
+
+const FROM: NodeId = NodeId(1);
+const TO: NodeId = NodeId(2);
+
+/// A receiver may allocate this much before a frame arrives.
+const FRAME_BYTES_MAX: usize = 64 << 10;
+
+/// Frames with their lengths, or a single frame, question or introduction.
+pub(crate) fn native_stream(random: &mut Rng) -> Vec<u8> {
+    let frame = |random: &mut Rng| [vec![1], raft_message(random)].concat();
+    let with_length = |frame: Vec<u8>| [&(frame.len() as u32).to_be_bytes(), &*frame].concat();
+    match random.u8(..8) {
+        0 => pick(random, &questions()).into_wire().to_vec(),
+        1 => [&[1; 32], &b"quic://a:1,quic://b:2"[..]].concat(),
+        2 => {
+            let binding = frame::Binding::new(units::Term(1), number(random), number(random));
+            frame::encode_bound(FROM, TO, binding, vec![(units::EntryKind::Normal, "put".into())])
+                .to_vec()
+        }
+        3..6 => frame(random),
+        _ => several(random, 3, frame).into_iter().flat_map(with_length).collect(),
+    }
+}
+
+/// Both transports find the same frames in any chunks. All contents survive being sent on.
+pub(crate) fn check_native_stream(input: &[u8]) -> bool {
+    let mut frames = transport_grpc::fuzzing::frames(input, FRAME_BYTES_MAX);
+    let of_quic = transport_quic::fuzzing::frames(&chunks(input), FRAME_BYTES_MAX);
+    assert_eq!(of_quic, transport_quic::fuzzing::frames(&[input], FRAME_BYTES_MAX));
+    // QUIC has no answers to pings, so it stops at the first.
+    assert!(frames.starts_with(&of_quic));
+    if let Some(record) = rewritten_introduction(input) {
+        assert_eq!(rewritten_introduction(&record), Some(record));
+    }
+    if let Some(question) = Question::from_wire(input) {
+        assert_eq!(Question::from_wire(&question.into_wire()), Some(question));
+    }
+    if let Some(answer) = Answer::from_wire(input) {
+        check_answer(answer);
+    }
+    frames.push(Bytes::copy_from_slice(input));
+    check_frames(&frames)
+}
+
+/// One of etcd's two streams, the body of a response, or the v2 store in a snapshot.
+pub(crate) fn etcd_stream(random: &mut Rng) -> Vec<u8> {
+    let with_length = |bytes: Vec<u8>| [&(bytes.len() as u64).to_be_bytes(), &*bytes].concat();
+    let one = 1_u64.to_be_bytes().to_vec();
+    match random.u8(..12) {
+        0 => r#"{"etcdserver":"3.5.1","etcdcluster":"3.5.0"}"#.into(),
+        1 => r#"{"header":{"revision":5},"hash":7,"compact_revision":-1}"#.into(),
+        2 => write_store(
+            &Members::default(),
+            Some(Version { major: 3, minor: 5, patch: 0 }),
+            &V2Content::default(),
+        ),
+        3..8 => several(random, 3, raft_message).into_iter().flat_map(with_length).collect(),
+        _ => {
+            // A whole append, a keep-alive, and a continuation with one entry and a commit index.
+            let whole = [vec![2], with_length(raft_message(random))].concat();
+            [whole, vec![0, 1], one.clone(), with_length(numbers(&[0, 3, 2])), one].concat()
+        }
+    }
+}
+
+/// A stream has the same messages in any chunks. All contents survive being sent on.
+pub(crate) fn check_etcd_stream(input: &[u8]) -> bool {
+    let frames_in =
+        |chunks: &[&[u8]]| transport_etcd::fuzzing::frames(chunks, FROM, TO, FRAME_BYTES_MAX);
+    let frames = frames_in(&[input]);
+    assert_eq!(frames, frames_in(&chunks(input)));
+    let body = Bytes::copy_from_slice(input);
+    let answers = questions().map(|question| transport_etcd::fuzzing::answer(question, &body));
+    answers.into_iter().flatten().for_each(check_answer);
+    check_frames(&frames.concat()) || read_store(input).is_some()
+}
+
+fn questions() -> [Question; 4] {
+    let lease = LeaseAsked { id: 0, keys: true };
+    [Question::KeepAlive(0), Question::TimeToLive(lease), Question::Version(()), Question::Hash(5)]
+}
+
+fn raft_message(random: &mut Rng) -> Vec<u8> {
+    use MessageType as Type;
+    let kind = pick(
+        random,
+        &[
+            Type::MsgApp,
+            Type::MsgAppResp,
+            Type::MsgHeartbeat,
+            Type::MsgHeartbeatResp,
+            Type::MsgPreVote,
+            Type::MsgPreVoteResp,
+            Type::MsgProp,
+            Type::MsgReadIndex,
+            Type::MsgReadIndexResp,
+            Type::MsgSnap,
+            Type::MsgTimeoutNow,
+            Type::MsgTransferLeader,
+            Type::MsgVote,
+            Type::MsgVoteResp,
+        ],
+    );
+    let (term, index) = (3, number(random));
+    let entry = [numbers(&[0, term, index.wrapping_add(1)]), delimited(4, "8 bytes.")].concat();
+    let marker = [delimited(1, numbers(&[1, 2])), varint(2, index), varint(3, term)].concat();
+    let head = numbers(&[kind as u64, TO.0, FROM.0, term, number(random), index]);
+    let body = match kind {
+        Type::MsgSnap => delimited(9, delimited(2, marker)),
+        _ => delimited(7, entry),
+    };
+    let rest = [8, 10, 11].map(|tag| varint(tag, random.u64(..2))).concat();
+    [head, body, rest, delimited(12, pick(random, &["", "CampaignTransfer"]))].concat()
+}
+
+/// Returns whether a frame contains a message.
+fn check_frames(frames: &[Bytes]) -> bool {
+    let messages: Vec<_> = frames.iter().flat_map(|bytes| frame::decode(FROM, TO, bytes)).collect();
+    for decoded in &messages {
+        let again = frame::encode(&decoded.0, decoded.1.unwrap_or(Intake::Open));
+        assert_eq!(frame::decode(FROM, TO, &again).as_ref(), Ok(decoded));
+    }
+    !messages.is_empty()
+}
+
+fn check_answer(answer: Answer) {
+    assert_eq!(Answer::from_wire(&answer.clone().into_wire()), Some(answer));
+}

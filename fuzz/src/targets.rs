@@ -1,0 +1,70 @@
+//! The list of targets.
+
+use fastrand::Rng;
+
+use crate::{certificates, configuration, entries, files, memory, peers, requests};
+
+/// All targets.
+pub const TARGETS: &[Target] = &[
+    target("bbolt", files::database, files::check_database),
+    target("certificates", certificates::chain, certificates::check_chain),
+    target("config-file", configuration::file, configuration::check_file),
+    target("entries", entries::entries, entries::check_entries),
+    target("etcd-peers", peers::etcd_stream, peers::check_etcd_stream),
+    target("flags", configuration::flags, configuration::check_flags),
+    target("json", requests::json, requests::check_json),
+    target("manifests", files::manifest, files::check_manifest),
+    target("native-peers", peers::native_stream, peers::check_native_stream),
+    target("revocations", certificates::revocations, tls::fuzzing::is_revocation_list),
+    target("tokens", requests::token, requests::check_token),
+    target("v2-forms", requests::form, requests::check_form),
+    target("wal", files::log, files::check_log),
+];
+
+/// Enough for most kinds of input that a generator knows.
+const SEEDS: u64 = 128;
+
+/// The memory for any input. It also covers the check's own copies, and tables that are built once.
+const BASE_BYTES_MAX: usize = 2 << 20;
+/// The further memory for each byte of an input.
+const GROWTH_MAX: usize = 16;
+
+/// A group of parsers with one format of input.
+pub struct Target {
+    /// The name for `cargo xtask fuzz`.
+    pub name: &'static str,
+    generate: fn(&mut Rng) -> Vec<u8>,
+    check: fn(&[u8]) -> bool,
+}
+
+impl Target {
+    /// The target with this name.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        TARGETS.iter().find(|target| target.name == name)
+    }
+
+    /// The inputs from which mutations start. They are always the same, and many are valid.
+    pub fn seeds(&self) -> Vec<Vec<u8>> {
+        (0..SEEDS).map(|seed| (self.generate)(&mut Rng::with_seed(seed))).collect()
+    }
+
+    /// Returns whether the parsers accept an input.
+    ///
+    /// # Panics
+    ///
+    /// When the input reveals a bug.
+    pub fn check(&self, input: &[u8]) -> bool {
+        let (is_accepted, bytes) = memory::with_peak(|| (self.check)(input));
+        let length = input.len();
+        assert!(bytes <= BASE_BYTES_MAX + GROWTH_MAX * length, "{length} bytes allocate {bytes}");
+        is_accepted
+    }
+}
+
+const fn target(
+    name: &'static str,
+    generate: fn(&mut Rng) -> Vec<u8>,
+    check: fn(&[u8]) -> bool,
+) -> Target {
+    Target { name, generate, check }
+}

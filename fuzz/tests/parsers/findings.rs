@@ -1,0 +1,29 @@
+//! Inputs that libFuzzer has found, reduced to their cause.
+
+use fuzz::{Target, join};
+
+/// The varint of `u64::MAX`.
+const HIGHEST: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01";
+
+fn accepts(target: &str, sections: &[&[u8]]) -> bool {
+    Target::named(target).expect("the target exists").check(&join(sections))
+}
+
+#[test]
+fn a_log_with_the_highest_index_is_rejected() {
+    // These records end with the key of their index.
+    let (entry, hard_state, marker) = (b"\x02\x18", b"\x03\x18", b"\x05\x08");
+    for records in [[entry, entry], [marker, hard_state]] {
+        for (index, is_valid) in [(&[1][..], true), (HIGHEST, false)] {
+            let [first, second] = records.map(|record| [record, index].concat());
+            assert_eq!(accepts("wal", &[b"\x04", b"\x01", b"\x05", &first, &second]), is_valid);
+        }
+    }
+}
+
+#[test]
+fn a_false_length_in_a_revocation_list_is_not_allocated() {
+    let head = b"\x30\x26\x30\x24\x02\x01\x01\x30\x05\x06\x03\x2b\x65\x70\x30\x00";
+    let (date, long_serial) = (b"\x17\x0d290101000000Z", b"\x30\x07\x30\x05\x02\x83\xff\xff\xff");
+    assert!(!accepts("revocations", &[&[&head[..], date, long_serial].concat()]));
+}
