@@ -1,4 +1,5 @@
-//! Kills members with SIGKILL many times while clients write.
+//! Kills members with SIGKILL many times while clients write at full speed. `cargo xtask nemesis`
+//! has more faults and parts, with a light load.
 //!
 //! etcd 3.4.23 passes these tests. etcd 3.5.0 to 3.5.2 fail occasionally: they may save the applied
 //! index before the changes of its entry. After a crash, members can then have equal indexes and
@@ -13,13 +14,8 @@ use integration::{Cluster, Load, Missing, Server, skip};
 /// The number of rounds if `ETCDD_ROUNDS` is not set. It is small enough for every CI run.
 const ROUNDS: usize = 10;
 
-/// The number of rounds for each part that is not a default.
-const ROUNDS_OF_PARTS: usize = 3;
-
-#[test]
-fn three_members_survive_rounds_of_kill_9() {
-    try_rounds(3, &[], ROUNDS);
-}
+/// The number of rounds for RocksDB, which CI's seeds of the nemesis do not use.
+const ROUNDS_OF_ROCKSDB: usize = 3;
 
 /// With a low snapshot count, snapshots are taken and the log is trimmed all the time. So kills
 /// also happen during these steps.
@@ -33,38 +29,8 @@ fn members_that_keep_all_in_rocksdb_survive_kill_9() {
     if !Server::under_test().has_parts(&["--backend=rocksdb"]) {
         return skip(Missing::Rocksdb);
     }
-    try_part(&["--raft-log=rocksdb", "--backend=rocksdb"]);
-}
-
-#[test]
-fn members_that_keep_all_in_sled_survive_kill_9() {
-    try_part(&["--raft-log=sled", "--backend=sled"]);
-}
-
-#[test]
-fn members_with_redb_survive_kill_9() {
-    try_part(&["--backend=redb"]);
-}
-
-#[test]
-fn members_with_fjall_survive_kill_9() {
-    try_part(&["--backend=fjall"]);
-}
-
-#[test]
-fn members_over_quic_survive_kill_9() {
-    try_part(&["--peer-transport=quic"]);
-}
-
-#[test]
-fn members_by_raftrs_survive_kill_9() {
-    try_part(&["--consensus=raftrs"]);
-}
-
-/// Tests a cluster with other parts than the defaults, also with a low snapshot count.
-fn try_part(flags: &[&str]) {
-    let flags = [flags, &["--snapshot-count=200"]].concat();
-    try_rounds(3, &flags, ROUNDS_OF_PARTS);
+    let flags = ["--raft-log=rocksdb", "--backend=rocksdb", "--snapshot-count=200"];
+    try_rounds(3, &flags, ROUNDS_OF_ROCKSDB);
 }
 
 /// The number in an environment variable, if it is set.
