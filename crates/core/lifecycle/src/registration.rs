@@ -25,8 +25,8 @@ pub const EXPIRY_ROUNDS: u32 = 10;
 const DEAF_ROUNDS: u32 = 2;
 
 /// A member with this member's peer URL is running if another leader has kept it for this many
-/// election timeouts. That is well after its expiry.
-const TWIN_TIMEOUTS: u32 = 2 * EXPIRY_ROUNDS;
+/// election timeouts. That is well after its expiry, although a round with a question can take two.
+const TWIN_TIMEOUTS: u32 = 3 * EXPIRY_ROUNDS;
 
 /// The settings of a [`Registration`].
 #[derive(Clone, Debug)]
@@ -151,7 +151,6 @@ impl Registration {
                 // member's peer URL does not work.
                 let urls = &self.config.own.peer_urls;
                 warn!("peer-urls" = ?urls, "no member reaches this leader's peer URL");
-                self.steps.retain(|step| !matches!(step, Effect::Ask(_)));
                 return Effect::Transfer(id);
             }
             Event::Answered(_) => return self.url_taken(),
@@ -252,7 +251,9 @@ impl Registration {
             let rounds = |id: &NodeId| (*id, self.silences.get(id).unwrap_or(&0) + 1);
             self.silences = seen.members.current.keys().filter(is_silent).map(rounds).collect();
             if self.silent_for(DEAF_ROUNDS).len() + 1 == seen.members.current.len() {
-                steps.extend(self.silences.keys().copied().map(Effect::Ask));
+                // They take turns, so that a round does not grow with their number.
+                let turn = self.silences.values().min().map_or(0, |rounds| *rounds as usize);
+                steps.extend(self.silences.keys().cycle().nth(turn).copied().map(Effect::Ask));
             }
             self.expired = self.silent_for(self.config.expiry_rounds);
             if !self.expired.is_empty() {
@@ -278,4 +279,47 @@ impl Registration {
 
 fn removal(id: NodeId) -> Effect {
     Effect::Propose(MemberChange::Remove { id })
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn many_silent_members_expire_before_their_successors_give_up() {
+        let member = |id| Member { id, ..Member::default() };
+        let mut members = Members::default();
+        members.current.extend((1..=6).map(|id| (NodeId(id), member(id))));
+        let seen = Observation {
+            now: Time::ZERO,
+            members: Arc::new(members),
+            applied: Index(9),
+            has_leader: true,
+            leading: Some((Term(2), Vec::new())),
+            head: None,
+        };
+        let second = Duration::from_secs(1);
+        let mut registration = Registration::new(Config {
+            own: member(1),
+            heartbeat: second,
+            election_timeout: second,
+            expiry_rounds: EXPIRY_ROUNDS,
+        });
+        let (mut timeouts, mut asked, mut event) = (0, BTreeSet::new(), Event::Done);
+        loop {
+            match registration.next(mem::replace(&mut event, Event::Done)) {
+                Effect::Observe => event = Event::Observed(seen.clone()),
+                Effect::Propose(_) => break,
+                Effect::Ask(id) => {
+                    asked.insert(id);
+                    timeouts += 1;
+                }
+                _ => timeouts += 1,
+            }
+            assert!(timeouts < TWIN_TIMEOUTS, "no member has expired");
+        }
+        assert_eq!(asked.len(), 5);
+    }
 }
