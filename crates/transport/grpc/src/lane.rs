@@ -25,15 +25,18 @@ pub(crate) async fn run(line: Arc<PeerLink>, lane: Lane) {
     let queue = &line.queues[lane as usize];
     let mut complained = String::new();
     loop {
+        let was_away = !line.is_open(Lane::Heartbeat);
         let why = session(&line, lane).await;
+        // An attempt from the time of a partition can fail after its end.
+        let has_returned = was_away && line.is_open(Lane::Heartbeat) && !line.is_open(lane);
         // The lane was connected since the last warning, so the same reason is logged again.
         if line.is_open(lane) {
             complained.clear();
         }
         line.set_open(lane, None);
-        // Waiting frames would be outdated when the next attempt succeeds. Frames that were sent
-        // may be lost.
-        if queue.clear() {
+        // Waiting frames would be outdated when the next attempt succeeds, unless the peer has just
+        // returned: no member repeats a forwarded write. Frames that were sent may be lost.
+        if !has_returned && queue.clear() {
             line.local.sink.unreachable(line.peer.id);
         }
         // Each reason is logged once, because a peer that is away would fill the log.
