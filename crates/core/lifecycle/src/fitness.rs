@@ -32,6 +32,24 @@ pub enum Fitness {
 #[derive(Debug, Default)]
 pub struct PeerReports(pub BTreeMap<NodeId, ProbeReport>);
 
+/// How long a probe may take before silent peers count as lost. On overloaded machines, probes and
+/// answers are both late, and clients that were sent away would only add work.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Patience(Duration);
+
+impl Patience {
+    /// Takes the duration of a probe that has succeeded. Its effect fades within some probes.
+    pub fn learn(&mut self, took: Duration, request_timeout: Duration) {
+        self.0 = (4 * took).min(request_timeout).max(self.0 * 3 / 4);
+    }
+
+    /// Whether it is usual for a probe to wait for so long.
+    #[must_use]
+    pub fn covers(self, waited: Duration) -> bool {
+        waited < self.0
+    }
+}
+
 impl Fitness {
     /// Whether the member keeps up with its cluster.
     #[must_use]
@@ -62,8 +80,7 @@ impl PeerReports {
         waited: Duration,
         election_timeout: Duration,
     ) -> Fitness {
-        let any = |wanted| self.0.values().any(|report| *report == wanted);
-        if any(ProbeReport::Timely) || any(ProbeReport::LowOnSpace) {
+        if self.has(ProbeReport::Timely) || self.has(ProbeReport::LowOnSpace) {
             return Fitness::Behind;
         }
         let may_be_election = waited < 2 * election_timeout;
@@ -74,12 +91,18 @@ impl PeerReports {
         if members.is_majority(waits_too) { Fitness::Fit } else { Fitness::CutOff }
     }
 
-    /// The fitness of a member that is current, and is low on space.
+    /// The fitness of a member that is current, and is low on space. `None` if no answer says
+    /// anything about space.
     #[must_use]
-    pub fn judge_low_on_space(&self) -> Fitness {
-        let has_space =
-            |one: &ProbeReport| matches!(one, ProbeReport::Timely | ProbeReport::Unknown);
-        if self.0.values().any(has_space) { Fitness::LowOnSpace } else { Fitness::Fit }
+    pub fn judge_low_on_space(&self) -> Option<Fitness> {
+        if self.has(ProbeReport::Timely) || self.has(ProbeReport::Unknown) {
+            return Some(Fitness::LowOnSpace);
+        }
+        self.has(ProbeReport::LowOnSpace).then_some(Fitness::Fit)
+    }
+
+    fn has(&self, wanted: ProbeReport) -> bool {
+        self.0.values().any(|report| *report == wanted)
     }
 
     /// Whether this leader still has a quorum, as far as its report shows.
@@ -121,8 +144,19 @@ mod tests {
     }
 
     #[test]
+    fn slow_probes_excuse_silent_peers_for_a_while() {
+        let (mut patience, [one, two, seven]) =
+            (Patience::default(), [1, 2, 7].map(Duration::from_secs));
+        patience.learn(one, seven);
+        assert!(patience.covers(two) && !patience.covers(seven));
+        (0..5).for_each(|_| patience.learn(Duration::ZERO, seven));
+        assert!(!patience.covers(one));
+    }
+
+    #[test]
     fn writes_are_diverted_only_if_another_member_has_space() {
-        assert_eq!(reports(&[LowOnSpace, Late]).judge_low_on_space(), Fitness::Fit);
-        assert_eq!(reports(&[LowOnSpace, Timely]).judge_low_on_space(), Fitness::LowOnSpace);
+        assert_eq!(reports(&[LowOnSpace, Late]).judge_low_on_space(), Some(Fitness::Fit));
+        assert_eq!(reports(&[Late]).judge_low_on_space(), None);
+        assert_eq!(reports(&[LowOnSpace, Timely]).judge_low_on_space(), Some(Fitness::LowOnSpace));
     }
 }

@@ -60,7 +60,7 @@ pub use effect::{Cause, Effect, Event, Next, Notice, StartRefusal};
 pub use facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };
-pub use fitness::{Fitness, PeerReports};
+pub use fitness::{Fitness, Patience, PeerReports};
 pub use stalls::Stalls;
 pub use start::Lifecycle;
 pub use stop::StopReason;

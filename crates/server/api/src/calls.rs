@@ -110,7 +110,8 @@ impl Table {
         }
         // These two are boxed, so that the futures of all calls stay small.
         if let Some(demand) = demand {
-            Box::pin(self.shared.diversion.admit(method, caller, demand)).await?;
+            let timeout = self.shared.handle.config().request_timeout;
+            Box::pin(self.shared.diversion.admit(method, caller, demand, timeout)).await?;
         }
         if self.is_counted(method) {
             Box::pin(self.shared.count_call(caller)).await?;

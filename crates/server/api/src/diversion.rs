@@ -20,23 +20,24 @@ use parking_lot::Mutex;
 use proto::Method;
 use services::{Caller, Failover};
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::{info, warn};
 
 use self::demand::Demand;
-use self::returns::{Attempt, Returns};
+use self::returns::{Attempt, Persistence, Returns};
 use crate::error;
 
-/// A call that has returned for this long has no other endpoint. Go's client would have tried one
-/// by then. It is asked to connect anew, because a gateway or a load balancer may be in between.
-const DISMISSED_AFTER: Duration = Duration::from_millis(60);
+/// A client that has returned so often probably has no other endpoint. It is asked to connect anew,
+/// because a gateway or a load balancer may be in between.
+const DISMISSED_AFTER: Persistence = Persistence { age: Duration::from_millis(100), attempts: 6 };
 
-/// A call that has returned for this long is admitted. That leaves time for two new connections.
-const ADMITTED_AFTER: Duration = Duration::from_millis(500);
+/// A call that has returned so often is admitted. With three endpoints, chance brings back one call
+/// in 40 million for as many attempts. The time is enough for a new connection.
+const ADMITTED_AFTER: Persistence = Persistence { age: Duration::from_millis(500), attempts: 16 };
 
-/// The longest delay of a refusal. With the delays, a call is admitted at about its sixth attempt.
-const DELAY_MAX: Duration = Duration::from_millis(250);
+/// For this long, streams that return end at once, so that all find another endpoint.
+const STREAMS_BOUNCE_FOR: Duration = Duration::from_secs(1);
 
 /// The longest life of a stream that keeps returning. It still ends, because the streams of one
 /// machine cannot be told apart, and this one may have another endpoint.
@@ -101,19 +102,27 @@ impl Diversion {
         method: Method,
         caller: &Caller,
         demand: Demand,
+        request_timeout: Duration,
     ) -> Result<(), Status> {
         if demand.is_met_by(self.fitness()) {
             return Ok(());
         }
-        let age = self.age(Attempt::of_call(method, caller, demand.digest));
-        if age >= ADMITTED_AFTER {
-            return Ok(());
+        let attempt = Attempt::of_call(method, caller, demand.digest);
+        let returned = self.record(attempt, caller);
+        // Only Go's client returns by chance. The others have tried all their endpoints.
+        let is_stuck = match caller.failover {
+            Failover::NextEndpoint => returned.reaches(ADMITTED_AFTER),
+            _ => returned.age >= ADMITTED_AFTER.age,
+        };
+        if !is_stuck {
+            return Err(self.refusal());
         }
-        dismiss_if_stuck(caller, age);
-        if !age.is_zero() {
-            sleep(age.min(DELAY_MAX)).await;
-        }
-        Err(self.refusal())
+        self.returns.lock().expect(attempt, Instant::now() + request_timeout);
+        // The node would forward a write when it hears the leader again, and lose it if the other
+        // direction does not work yet.
+        let mut fitness = self.watch();
+        let reconnected = fitness.wait_for(|fitness| *fitness != Fitness::CutOff);
+        timeout(request_timeout, reconnected).await.map(drop).map_err(|_| error::timed_out())
     }
 
     /// Waits for a step of a call that only reads, unless the member falls behind meanwhile.
@@ -143,10 +152,9 @@ impl Diversion {
             };
             loop {
                 fitness.wait_for(must_end).await.map(drop).expect("this future holds the sender");
-                let age = this.age(attempt);
-                let life = age.min(STREAM_LIFE_MAX);
+                let age = this.record(attempt, &caller).age;
+                let life = age.saturating_sub(STREAMS_BOUNCE_FOR).min(STREAM_LIFE_MAX);
                 this.returns.lock().expect(attempt, Instant::now() + life);
-                dismiss_if_stuck(&caller, age);
                 sleep(life).await;
                 if let Some(problem) =
                     Some(this.fitness()).filter(must_end).and_then(Fitness::problem)
@@ -165,19 +173,18 @@ impl Diversion {
             && self.returns.lock().is_expected(Attempt::of_stream(method, caller), Instant::now())
     }
 
-    fn age(&self, attempt: Attempt) -> Duration {
+    fn record(&self, attempt: Attempt, caller: &Caller) -> Persistence {
         // An attempt that cannot be recorded could be refused for ever.
-        self.returns.lock().record(attempt, Instant::now()).unwrap_or(STREAM_LIFE_MAX)
+        let endless = Persistence { age: Duration::MAX, attempts: u32::MAX };
+        let returned = self.returns.lock().record(attempt, Instant::now()).unwrap_or(endless);
+        if returned.reaches(DISMISSED_AFTER) && caller.failover == Failover::NextEndpoint {
+            caller.connection.dismiss();
+        }
+        returned
     }
 
     fn refusal(&self) -> Status {
         self.count.fetch_add(1, Ordering::Relaxed);
         error::diverted()
-    }
-}
-
-fn dismiss_if_stuck(caller: &Caller, age: Duration) {
-    if age >= DISMISSED_AFTER && caller.failover == Failover::NextEndpoint {
-        caller.connection.dismiss();
     }
 }

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use proto::Method;
 use services::Caller;
 
-/// The longest gap between two attempts of a call: the delay of a refusal, the client's pause of
-/// 25 ms, and a new connection over a long distance.
+/// The longest gap between two attempts of a call: the client's pause, and a new connection over a
+/// long distance.
 const CALL_GAP_MAX: Duration = Duration::from_millis(750);
 
 /// The same for a stream, after its end. Go's client resumes keep-alives after 500 ms.
@@ -31,6 +31,14 @@ pub(super) struct Attempt {
     timeout: Option<Duration>,
 }
 
+/// For how long, and how often, a call has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Persistence {
+    pub(super) age: Duration,
+    /// This includes the attempts of equal calls.
+    pub(super) attempts: u32,
+}
+
 /// The calls that were sent away a moment ago.
 #[derive(Default)]
 pub(super) struct Returns {
@@ -44,6 +52,13 @@ struct Streak {
     began: Instant,
     expires: Instant,
     longest_timeout: Duration,
+    attempts: u32,
+}
+
+impl Persistence {
+    pub(super) fn reaches(self, limit: Self) -> bool {
+        self.age >= limit.age && self.attempts >= limit.attempts
+    }
 }
 
 impl Attempt {
@@ -58,27 +73,30 @@ impl Attempt {
 }
 
 impl Returns {
-    /// Records an attempt. Returns the time since the first attempt of its call, or `None` if too
-    /// many calls are remembered.
-    pub(super) fn record(&mut self, attempt: Attempt, now: Instant) -> Option<Duration> {
+    /// Records an attempt. Returns `None` if too many calls are remembered.
+    pub(super) fn record(&mut self, attempt: Attempt, now: Instant) -> Option<Persistence> {
         let expires = now + CALL_GAP_MAX;
         if self.next_sweep.is_none_or(|due| due <= now) {
             self.streaks.retain(|_, streak| streak.expires >= now);
             self.next_sweep = Some(expires);
         }
         if !self.is_expected(attempt, now) && self.streaks.len() < CALLS_MAX {
-            let streak = Streak { began: now, expires, longest_timeout: Duration::ZERO };
+            let streak =
+                Streak { began: now, expires, longest_timeout: Duration::ZERO, attempts: 0 };
             self.streaks.insert(attempt.key, streak);
         }
         let streak = self.streaks.get_mut(&attempt.key)?;
         streak.expires = streak.expires.max(expires);
-        let lasted = now - streak.began;
-        let Some(timeout) = attempt.timeout else { return Some(lasted) };
-        streak.longest_timeout = streak.longest_timeout.max(timeout);
-        Some(lasted.min(streak.longest_timeout - timeout))
+        streak.attempts = streak.attempts.saturating_add(1);
+        let mut age = now - streak.began;
+        if let Some(timeout) = attempt.timeout {
+            streak.longest_timeout = streak.longest_timeout.max(timeout);
+            age = age.min(streak.longest_timeout - timeout);
+        }
+        Some(Persistence { age, attempts: streak.attempts })
     }
 
-    /// Keeps the streak of a stream until its client has had time to resume it after `end`.
+    /// Keeps the streak of an admitted attempt until its client has had time to return after `end`.
     pub(super) fn expect(&mut self, attempt: Attempt, end: Instant) {
         if let Some(streak) = self.streaks.get_mut(&attempt.key) {
             streak.expires = streak.expires.max(end + STREAM_GAP_MAX);
@@ -100,7 +118,7 @@ mod tests {
         attempts.map(|(at, digest, timeout)| {
             let attempt =
                 Attempt { key: (None, "", digest), timeout: timeout.map(Duration::from_millis) };
-            returns.record(attempt, began + Duration::from_millis(at)).unwrap().as_millis()
+            returns.record(attempt, began + Duration::from_millis(at)).unwrap().age.as_millis()
         })
     }
 

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lifecycle::{Fitness, PeerReports};
+use lifecycle::{Fitness, Patience, PeerReports};
 use node::{Event, Intake, Ticket};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -27,27 +27,38 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
     /// with the same cause know that they are late.
     pub(crate) async fn run(&self) {
         let (election, mut low_since) = (self.election_timeout(), None);
+        let (mut patience, mut fitness) = (Patience::default(), Fitness::Fit);
         loop {
-            let (began, mut probe) = (Instant::now(), pin!(self.probe()));
-            if timeout(election / 4, &mut probe).await.is_err() {
+            let (began, mut probe, mut verdict) =
+                (Instant::now(), pin!(self.probe()), Fitness::Fit);
+            let is_late = timeout(election / 4, &mut probe).await.is_err();
+            if is_late {
                 self.requests.latest.probe.lock().report = ProbeReport::Late;
+                // A member with a full disk has refused writes since its space became low.
+                let is_full = self.requests.free_space.intake() == Intake::Closed;
+                let since = low_since.filter(|_| is_full).unwrap_or(began);
                 tokio::select! {
                     biased;
                     () = probe => {}
-                    () = self.judge_late(began) => {}
-                }
-                // A member that is still far behind must not win its clients back.
-                if began.elapsed() > election {
-                    continue;
+                    () = self.judge_late(since, patience, &mut verdict) => {}
                 }
             }
+            patience.learn(began.elapsed(), self.requests.config.request_timeout);
+            // A member that is still far behind must not win its clients back.
+            if matches!(verdict, Fitness::Behind | Fitness::Full) {
+                continue;
+            }
             let is_low = !self.requests.free_space.is_ample();
-            let report = if is_low { ProbeReport::LowOnSpace } else { ProbeReport::Timely };
+            let report = match (is_late, is_low) {
+                (true, _) => ProbeReport::Late,
+                (false, true) => ProbeReport::LowOnSpace,
+                (false, false) => ProbeReport::Timely,
+            };
             *self.requests.latest.probe.lock() = ProbeState { report, has_lost_leader: false };
             low_since = low_since.or(Some(began)).filter(|_| is_low);
-            let fitness = match low_since {
+            fitness = match low_since {
                 Some(since) if since.elapsed() >= election => {
-                    self.ask_peers().await.judge_low_on_space()
+                    self.ask_peers().await.judge_low_on_space().unwrap_or(fitness)
                 }
                 _ => Fitness::Fit,
             };
@@ -74,21 +85,23 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
     }
 
     /// Judges this member again and again, once its probe has waited for an election timeout.
-    async fn judge_late(&self, began: Instant) {
+    async fn judge_late(&self, began: Instant, patience: Patience, verdict: &mut Fitness) {
         let Requests { free_space, latest, .. } = self.requests;
         let (own, election) = (latest.identity.node, self.election_timeout());
         sleep_until(began + election).await;
         loop {
-            let reports = self.ask_peers().await;
+            let (reports, waited) = (self.ask_peers().await, began.elapsed());
             let members = latest.peek(|state| Arc::clone(&state.members));
             // A learner has no election timer, so consensus keeps its leader for ever.
             let is_learner = members.current.get(&own).is_some_and(|member| member.is_learner);
             let is_led = latest.leading().leadership.leader.is_some_and(|id| reports.confirms(id));
-            latest.probe.lock().has_lost_leader = is_learner && !is_led;
-            (self.report)(match reports.judge_late(own, &members, began.elapsed(), election) {
+            latest.probe.lock().has_lost_leader = is_learner && !is_led && !patience.covers(waited);
+            *verdict = match reports.judge_late(own, &members, waited, election) {
                 Fitness::Behind if free_space.intake() == Intake::Closed => Fitness::Full,
+                Fitness::CutOff if patience.covers(waited) => Fitness::Fit,
                 fitness => fitness,
-            });
+            };
+            (self.report)(*verdict);
         }
     }
 
