@@ -9,8 +9,8 @@ use super::{
 };
 
 const SECTIONS: [&str; 3] = ["build-dependencies", "dependencies", "dev-dependencies"];
-/// The only manifest that may turn on the feature `planted`, which adds bugs on purpose.
-const PLANTS_BUGS: &str = "crates/sim/Cargo.toml";
+/// The only manifests that may turn on the feature `planted`, which adds bugs on purpose.
+const PLANT_BUGS: [&str; 2] = ["crates/server/api/Cargo.toml", "crates/sim/Cargo.toml"];
 /// Keys that each package inherits from the workspace.
 const INHERITED: [&str; 5] = ["edition", "license", "publish", "rust-version", "version"];
 
@@ -81,8 +81,8 @@ fn check_member(member: &Text) -> Vec<Complaint> {
         complaints.push(complain("[lints] must contain workspace = true".into()));
     }
     let plants = ["\"planted\"", "/planted\""].iter().any(|how| member.text.contains(how));
-    if plants && member.path != PLANTS_BUGS {
-        let what = format!("only {PLANTS_BUGS} may turn on the feature `planted`");
+    if plants && !PLANT_BUGS.contains(&member.path.as_str()) {
+        let what = format!("only {} may turn on the feature `planted`", PLANT_BUGS.join(" and "));
         complaints.push(complain(what));
     }
     for dependencies in dependency_tables(&manifest) {

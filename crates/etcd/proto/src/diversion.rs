@@ -7,6 +7,6 @@ pub const DIVERTED: &str = "there is no connection available";
 /// Go's client sends its version in this header.
 pub const GO_CLIENT_HEADER: &str = "client-api-version";
 
-/// A client sends this header, with any value, if it has other endpoints, repeats a call there after
-/// [`DIVERTED`], and resumes its streams.
+/// A client sends this header, with any value, if it has other endpoints, repeats a call there
+/// after [`DIVERTED`], and resumes its streams.
 pub const FAILOVER_HEADER: &str = "etcdd-failover";
