@@ -114,10 +114,16 @@ impl PeerReports {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use ProbeReport::{Late, LowOnSpace, Timely, Unknown};
     use state::Member;
 
     use super::*;
+
+    fn member(id: u64) -> Member {
+        Member { id, peer_urls: vec![], is_learner: false, name: "".into(), client_urls: vec![] }
+    }
 
     fn reports(of_peers: &[ProbeReport]) -> PeerReports {
         PeerReports((2..).map(NodeId).zip(of_peers.iter().copied()).collect())
@@ -136,7 +142,7 @@ mod tests {
             (1, &[], 9, Fitness::Fit),
         ] {
             let mut members = Members::default();
-            members.current.extend((1..=voters).map(|id| (NodeId(id), Member::default())));
+            members.current.extend((1..=voters).map(|id| (NodeId(id), member(id))));
             let [waited, election] = [waited_s, 1].map(Duration::from_secs);
             let found = reports(of_peers).judge_late(NodeId(1), &members, waited, election);
             assert_eq!(found, expected, "{voters} voters, {of_peers:?} after {waited:?}");

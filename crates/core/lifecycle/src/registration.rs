@@ -289,7 +289,13 @@ mod tests {
 
     #[test]
     fn many_silent_members_expire_before_their_successors_give_up() {
-        let member = |id| Member { id, ..Member::default() };
+        let member = |id| Member {
+            id,
+            peer_urls: vec![],
+            is_learner: false,
+            name: "".into(),
+            client_urls: vec![],
+        };
         let mut members = Members::default();
         members.current.extend((1..=6).map(|id| (NodeId(id), member(id))));
         let seen = Observation {
