@@ -143,6 +143,26 @@ fn a_client_with_one_endpoint_waits_as_with_etcd() {
 }
 
 #[test]
+fn a_client_behind_the_gateway_that_requires_a_leader_finds_one() {
+    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--bcrypt-cost=4"]);
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]);
+    etcdctl.run(&["user", "add", "root:secret"]);
+    etcdctl.run(&["auth", "enable"]);
+    let granted = etcdctl.run(&["--user=root:secret", "lease", "grant", "30"]);
+    let lease = granted.split(' ').nth(1).expect("a lease has an id");
+    let gateway = Relay::gateway(Server::under_test(), &cluster.endpoints(), &[]);
+    // Go's client logs in before it resumes this stream, and requires a leader for that too.
+    let behind = etcdctl.to(std::slice::from_ref(&gateway.url));
+    let holder = behind.spawn(&["--user=root:secret", "lease", "keep-alive", lease]);
+    holder.wait_for_line("keepalived", PATIENCE).expect("the lease is renewed");
+    fs::write(&cut, "").expect("the folder is writable");
+    eventually(PATIENCE, "a renewal at another member", || {
+        let renewals = holder.lines().iter().filter(|line| line.contains("keepalived")).count();
+        if renewals > 1 { Ok(()) } else { Err(holder.tail(3)) }
+    });
+}
+
+#[test]
 fn a_flag_keeps_the_errors_of_etcd() {
     let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--divert-clients=false"]);
     fs::write(&cut, "").expect("the folder is writable");

@@ -82,12 +82,20 @@ pub(crate) fn need(method: Method, caller: &Caller) -> Need {
     Need { voter: !is_for_learners(method), leader: caller.requires_leader, ..Need::DATA }
 }
 
-/// What keeps the member from serving a client's call.
+/// What keeps the member from serving a client's call. A client that finds no leader here is asked
+/// to connect anew, because behind a gateway its next attempt would fail too.
 pub(crate) fn obstacle(shared: &Shared, method: Method, caller: &Caller) -> Option<Obstacle> {
     // etcd would have kept a stream that this member has ended, and would report no leader yet.
     let is_early =
         || shared.diversion.is_resumption(method, caller) && !shared.ends.is_leader_lost();
-    shared.obstacle(need(method, caller)).filter(|one| *one != Obstacle::NoLeader || !is_early())
+    let obstacle = shared.obstacle(need(method, caller))?;
+    if obstacle == Obstacle::NoLeader {
+        if is_early() {
+            return None;
+        }
+        shared.diversion.dismiss(caller);
+    }
+    Some(obstacle)
 }
 
 impl Table {

@@ -70,7 +70,10 @@ impl Diversion {
             self.fell_behind.notify_waiters();
         }
         if let Some(problem) = fitness.problem() {
-            warn!("reason" = problem, "sending clients to other members");
+            // A member catches up at the end of each partition.
+            if (former, fitness) != (Fitness::CutOff, Fitness::Behind) {
+                warn!("reason" = problem, "sending clients to other members");
+            }
         } else {
             *self.returns.lock() = Returns::default();
             info!("stopped sending clients away");
@@ -173,12 +176,19 @@ impl Diversion {
             && self.returns.lock().is_expected(Attempt::of_stream(method, caller), Instant::now())
     }
 
+    /// Asks a client to connect anew, if this member is not fit and the client takes that well.
+    pub(crate) fn dismiss(&self, caller: &Caller) {
+        if caller.failover == Failover::NextEndpoint && self.concerns(caller) {
+            caller.connection.dismiss();
+        }
+    }
+
     fn record(&self, attempt: Attempt, caller: &Caller) -> Persistence {
         // An attempt that cannot be recorded could be refused for ever.
         let endless = Persistence { age: Duration::MAX, attempts: u32::MAX };
         let returned = self.returns.lock().record(attempt, Instant::now()).unwrap_or(endless);
-        if returned.reaches(DISMISSED_AFTER) && caller.failover == Failover::NextEndpoint {
-            caller.connection.dismiss();
+        if returned.reaches(DISMISSED_AFTER) {
+            self.dismiss(caller);
         }
         returned
     }
