@@ -245,11 +245,12 @@ impl Machine {
             return Ok(());
         }
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        let opened = self.run_group(now, group, |work| {
+        self.run_group(now, group, |work| {
             work.open_for_founder(version)?;
             Ok(Some(Results::default()))
-        });
-        opened.map(drop)
+        })?;
+        // No entry repeats this after a crash, and etcd's later entries decide the cluster.
+        Ok(self.backend.sync()?)
     }
 
     fn apply_some(

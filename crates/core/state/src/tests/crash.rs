@@ -9,10 +9,10 @@ use mvcc::Interval;
 use prost::Message;
 use proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 use proto::membershippb::ClusterVersionSetRequest;
-use units::{Entry, EntryKind};
+use units::{Entry, EntryKind, Time};
 
 use super::world::{CONFIG, World, all, delete, member, op, put, range};
-use crate::{Command, Export, Machine, MemberChange, TABLES};
+use crate::{Command, Export, Machine, MemberChange, TABLES, Version};
 
 /// All records of all tables.
 fn contents(view: &dyn View) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
@@ -27,6 +27,13 @@ fn contents(view: &dyn View) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
         .expect("no faults");
     }
     all
+}
+
+#[test]
+fn a_cluster_that_was_opened_for_a_founder_stays_open_after_a_crash() {
+    let (mut world, version) = (World::new(), Version::etcd(7));
+    world.machine.open_for_founder(Time::ZERO, version).expect("no faults");
+    assert_eq!(world.restart(0).published().open_version(), Some(version));
 }
 
 /// A log with most kinds of commands, including refused ones.
