@@ -146,6 +146,12 @@ impl V2Request {
         }
     }
 
+    /// The request with this id that sets the cluster's version.
+    pub(crate) fn of_version(id: u64, set: &ClusterVersionSetRequest) -> Self {
+        let (path, value) = (VERSION_PATH.into(), set.ver.clone().into());
+        Self { id, method: "PUT".into(), path, value, ..Self::default() }
+    }
+
     /// The request with this id that removes the nodes that expire up to this time.
     pub(crate) fn sync(id: u64, time_ns: i64) -> Self {
         // etcd ignores the path. Without it, the entry would decode as a command.

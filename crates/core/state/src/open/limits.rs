@@ -76,8 +76,8 @@ impl Published {
             Operation::ChangeLimits(_) => Some(Forbidden::Limits),
             Operation::SetDowngrade(_) | Operation::TestDowngrade(_) => Some(Forbidden::Downgrade),
             Operation::SetVersion(set) => {
-                // The version follows the members that run etcd when these are upgraded.
-                let is_later = |version| self.cluster_version.is_some_and(|now| now < version);
+                // The version follows the members that run etcd, from the founding on.
+                let is_later = |version| self.cluster_version < Some(version);
                 (!set.ver.parse().is_ok_and(is_later)).then_some(Forbidden::ClusterVersion)
             }
             Operation::ChangeUsers(UserChange::Enable) if is_oldest => {
@@ -125,6 +125,12 @@ impl Published {
             && let Operation::SetAttributes(set) = Operation::of(command)
         {
             return V2Request::of_attributes(id, set).encode_to_vec().into();
+        }
+        // etcd 3.4 stops at the command of later versions.
+        if let Operation::SetVersion(set) = Operation::of(command)
+            && set.ver.parse().ok() == Some(Version::etcd(4))
+        {
+            return V2Request::of_version(id, set).encode_to_vec().into();
         }
         let is_revocation = matches!(Operation::of(command), Operation::Revoke(_));
         let header = match &command.header {

@@ -1,4 +1,5 @@
-//! Raises the version of an open cluster when all members that run etcd are upgraded.
+//! Sets the version of a new open cluster, and raises it when all members that run etcd are
+//! upgraded.
 //!
 //! Entries are applied by the rules of the cluster's version, but a newer etcd has new rules at
 //! once. etcd cannot raise the version itself, because etcdd reports the former one to it.
