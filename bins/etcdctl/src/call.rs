@@ -11,8 +11,8 @@ use crate::commands::lease::bad_connection;
 use crate::failure::{Exit, Failure};
 use crate::flags::Parsed;
 use crate::global::Settings;
-use crate::password;
 use crate::print::{Answer, Printer};
+use crate::{password, profile};
 
 /// The call of a command.
 ///
@@ -144,7 +144,8 @@ impl Call {
 
 impl Session {
     fn open(flags: &Parsed) -> Result<Self, Failure> {
-        let settings = Settings::read(flags, variables(), password::ask)?;
+        let settings =
+            Settings::read(flags, profile::complete(flags, variables().collect())?, password::ask)?;
         settings.remarks.iter().for_each(|remark| eprintln!("{remark}"));
         let has_cluster = settings.offline.is_none();
         if has_cluster && settings.endpoints.is_empty() {

@@ -1,10 +1,12 @@
 //! The functions of the commands, one module per group.
 
 pub(crate) mod auth;
+pub(crate) mod autopilot;
 pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod concurrency;
 pub(crate) mod console;
+pub(crate) mod credentials;
 pub(crate) mod doctor;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;

@@ -32,6 +32,7 @@ mod leftover;
 mod offline;
 mod password;
 mod print;
+mod profile;
 mod progress;
 mod signals;
 mod tree;

@@ -5,8 +5,9 @@ use cmdline::complete;
 use crate::call::Call;
 use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
-    auth, backup, check, concurrency, console, doctor, downgrade, endpoint, kv, lease, limits,
-    maintenance, member, migrate, mirror, own, role, snapshot, txn, upgrade, user, watch,
+    auth, autopilot, backup, check, concurrency, console, credentials, doctor, downgrade, endpoint,
+    kv, lease, limits, maintenance, member, migrate, mirror, own, role, snapshot, txn, upgrade,
+    user, watch,
 };
 use crate::features;
 use crate::global::FLAGS;
@@ -166,6 +167,7 @@ static INSPECT: [Command; 6] = [
          It sums the traffic of all endpoints. It needs etcdd, and the role root.",
         if_inspect(top::top),
     )
+    .short("to")
     .flags(&top::FLAGS)
     .shared(&endpoint::CLUSTER_FLAG),
     Command::new(
@@ -179,8 +181,13 @@ static INSPECT: [Command; 6] = [
     .shared(&offline::FLAGS),
 ];
 
-static CLUSTER: [Command; 11] = [
+static CLUSTER: [Command; 13] = [
     Command::group("alarm", "Lists and disarms alarms.", &[("Commands:", &ALARM)]),
+    Command::group(
+        "autopilot",
+        "Shows and sets what a cluster with --autopilot aims at, and what has happened.",
+        &[("Commands:", &autopilot::COMMANDS)],
+    ),
     Command::group(
         "backup",
         "Saves, restores and verifies full and incremental backups.\n\n\
@@ -217,7 +224,7 @@ static CLUSTER: [Command; 11] = [
     .shared(&endpoint::CLUSTER_FLAG),
     Command::group(
         "member",
-        "Lists, adds, updates, promotes, repairs and removes members.",
+        "Lists, adds, updates, promotes, drains, repairs and removes members.",
         &[("Commands:", &MEMBER)],
     ),
     Command::group(
@@ -233,6 +240,11 @@ static CLUSTER: [Command; 11] = [
         maintenance::move_leader,
     ),
     Command::group("snapshot", "Saves the database of a member.", &[("Commands:", &SNAPSHOT)]),
+    Command::group(
+        "token",
+        "Creates, lists and revokes the tokens for `etcdd join`.",
+        &[("Commands:", &credentials::TOKEN)],
+    ),
     Command::group(
         "upgrade",
         "Ends the upgrade of a cluster to a newer release of etcdd.",
@@ -324,7 +336,7 @@ static ENDPOINT: [Command; 3] = [
     .flags(&endpoint::STATUS_FLAGS),
 ];
 
-static MEMBER: [Command; 6] = [
+static MEMBER: [Command; 7] = [
     Command::new(
         "add",
         "<name>",
@@ -333,6 +345,7 @@ static MEMBER: [Command; 6] = [
         member::add,
     )
     .flags(&member::ADD_FLAGS),
+    autopilot::DRAIN,
     Command::new("list", "", "Lists the members and their URLs.", member::list)
         .flags(&member::LIST_FLAGS),
     Command::new("promote", "<member_id>", "Makes a learner a voting member.", member::promote),
@@ -372,11 +385,17 @@ static CONCURRENCY: [Command; 2] = [
     .flags(&concurrency::LOCK_FLAGS),
 ];
 
-static AUTH: [Command; 3] = [
+static AUTH: [Command; 4] = [
     Command::group(
         "auth",
         "Enables and disables authentication.",
         &[("Commands:", &AUTHENTICATION)],
+    )
+    .short("aut"),
+    Command::group(
+        "cert",
+        "Issues, lists and revokes the certificates of users.",
+        &[("Commands:", &credentials::CERT)],
     ),
     Command::group("role", "Manages roles and their permissions.", &[("Commands:", &ROLE)]),
     Command::group(

@@ -1,5 +1,5 @@
 //! The server program. It passes its arguments and environment variables to [`member::run_of`],
-//! unless the first argument is the command `gateway` or `grpc-proxy`.
+//! unless the first argument is the command `gateway`, `grpc-proxy`, `init` or `join`.
 
 #[cfg(any(feature = "gateway", feature = "grpc-proxy"))]
 mod command;
@@ -9,6 +9,8 @@ mod discovery;
 mod gateway;
 #[cfg(feature = "grpc-proxy")]
 mod grpc_proxy;
+#[cfg(feature = "init")]
+mod setup;
 
 use std::process::ExitCode;
 
@@ -31,6 +33,10 @@ const COMMANDS: &[(&str, &str)] = &[
     ("gateway start [flags]", "Forward TCP connections to the members of a cluster."),
     #[cfg(feature = "grpc-proxy")]
     ("grpc-proxy start [flags]", "Start a gRPC proxy for a cluster."),
+    #[cfg(feature = "init")]
+    ("init [flags]", "Found a cluster with TLS and authentication on this machine."),
+    #[cfg(feature = "init")]
+    ("join TOKEN [flags]", "Add this machine to such a cluster."),
 ];
 
 fn main() -> ExitCode {
@@ -45,6 +51,10 @@ fn main() -> ExitCode {
     }
     #[cfg(feature = "grpc-proxy")]
     if let Some(code) = command::run(&grpc_proxy::COMMAND, &arguments) {
+        return code;
+    }
+    #[cfg(feature = "init")]
+    if let Some(code) = setup::run(&arguments) {
         return code;
     }
     let assembly = member::Assembly::usual().listing(COMMANDS).with_release(release::RELEASE);

@@ -9,7 +9,7 @@ use prost_build::{Config, Service, ServiceGenerator};
 use protox::prost::Message;
 use protox::prost_reflect::prost_types::{FileDescriptorProto, FileDescriptorSet};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 20] = [
     "authpb/auth.proto",
     "etcdserverpb/etcdserver.proto",
     "etcdserverpb/raft_internal.proto",
@@ -30,11 +30,13 @@ const FILES: [&str; 19] = [
     "etcdd/upgrade/v1/upgrade.proto",
     "etcdd/limits/v1/limits.proto",
     "etcdd/migrate/v1/migrate.proto",
+    "etcdd/autopilot/v1/autopilot.proto",
 ];
 
 /// The packages whose methods are variants of `OwnMethod`, because `Method` is released and cannot
 /// grow. Their messages can grow, too.
-const GROWING: [&str; 3] = ["etcdd.limits.v1", "etcdd.migrate.v1", "etcdd.upgrade.v1"];
+const GROWING: [&str; 4] =
+    ["etcdd.autopilot.v1", "etcdd.limits.v1", "etcdd.migrate.v1", "etcdd.upgrade.v1"];
 
 /// The files whose messages are also sent as JSON.
 const IN_JSON: [&str; 5] = [
@@ -57,8 +59,10 @@ const SPLICED: [(&str, &str); 6] = [
 
 /// The messages that contain passwords, their hashes or tokens. `src/secrets.rs` implements `Debug`
 /// for them.
-const SECRET: [&str; 6] = [
+const SECRET: [&str; 8] = [
     ".authpb.User",
+    ".etcdd.autopilot.v1.BackupFactsResponse",
+    ".etcdd.autopilot.v1.TokenCreateResponse",
     ".etcdserverpb.AuthUserAddRequest",
     ".etcdserverpb.AuthUserChangePasswordRequest",
     ".etcdserverpb.AuthenticateRequest",

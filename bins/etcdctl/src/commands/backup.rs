@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use backup::{BucketOptions, Manifest, RestorePoint, Retention, SaveOptions, Store};
+use backup::{
+    BucketOptions, Identities, Manifest, Recipients, RestorePoint, Retention, SaveOptions, Store,
+};
 use go::{format_size, quote};
 use serde_json::json;
 use tools::inspect::LEASE_TTL_MAX_S;
@@ -26,7 +28,8 @@ pub(crate) static S3_FLAGS: [Flag; 4] = [
     Flag::new("s3-virtual-host", FlagType::Bool, "put the bucket into the host name, not the path"),
 ];
 
-pub(crate) static SAVE_FLAGS: [Flag; 5] = [
+pub(crate) static SAVE_FLAGS: [Flag; 6] = [
+    Flag::new("encrypt-to", FlagType::Strings, "age recipients, separated by commas"),
     Flag::new("full", FlagType::Bool, "save a full snapshot even if the changes would suffice"),
     Flag::new("full-every", FlagType::Period, "save a full snapshot if the last one is this old")
         .default("24h"),
@@ -35,15 +38,18 @@ pub(crate) static SAVE_FLAGS: [Flag; 5] = [
     NEW_CLUSTER,
 ];
 pub(crate) static PRUNE_FLAGS: [Flag; 3] = [KEEP, KEEP_FOR, NEW_CLUSTER];
-pub(crate) static RESTORE_FLAGS: [Flag; 4] = [
+pub(crate) static RESTORE_FLAGS: [Flag; 5] = [
+    IDENTITY,
     Flag::new("lease-ttl", FlagType::Int, "TTL in seconds for leases whose own TTL is unknown")
         .default("60"),
     NUMBER,
     REVISION,
     TIME,
 ];
-pub(crate) static VERIFY_FLAGS: [Flag; 3] = [NUMBER, REVISION, TIME];
+pub(crate) static VERIFY_FLAGS: [Flag; 4] = [IDENTITY, NUMBER, REVISION, TIME];
 
+const IDENTITY: Flag =
+    Flag::new("identity-file", FlagType::String, "file with the age key of encrypted backups");
 const KEEP: Flag =
     Flag::new("keep", FlagType::Int, "keep this many full backups with their changes");
 const KEEP_FOR: Flag = Flag::new("keep-for", FlagType::Period, "keep the backups of this period");
@@ -58,7 +64,17 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     let (store, retention) = (only_store(call, "save")?, retention(call)?);
     let flags = &call.flags;
     let full_every = if flags.bool("full") { Duration::ZERO } else { flags.duration("full-every") };
-    let options = SaveOptions { full_every, allow_new_cluster: flags.bool("new-cluster") };
+    let options = SaveOptions {
+        full_every,
+        allow_new_cluster: flags.bool("new-cluster"),
+        is_unattended: false,
+    };
+    if flags.given("encrypt-to") && flags.strings("encrypt-to").is_empty() {
+        return Err(Failure::arguments("--encrypt-to must name a recipient"));
+    }
+    let store = store.with_recipients(
+        Recipients::parse(flags.strings("encrypt-to")).map_err(Failure::arguments)?,
+    );
     let (client, mut progress) = (call.client()?, Progress::new());
     let saved = run(call, backup::save(&client, &store, options, move |at| progress.show(at)))?;
     show(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
@@ -98,7 +114,7 @@ pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
     if !(1..=LEASE_TTL_MAX_S).contains(&ttl_s) {
         return Err(Failure::arguments(format!("--lease-ttl must be 1 to {LEASE_TTL_MAX_S}")));
     }
-    let store = store(call, target)?;
+    let store = with_identities(call, store(call, target)?)?;
     let restored = run(call, backup::restore(&store, moment(call)?, path(file), ttl_s))?;
     let (number, revision) = (restored.backup.number, restored.revision);
     let unknown = restored.unknown_leases;
@@ -113,8 +129,10 @@ pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
-    let backup::Verified { restored, keys, hash, hash_compared } =
-        run(call, backup::verify(&only_store(call, "verify")?, moment(call)?))?;
+    let backup::Verified { restored, keys, hash, hash_compared } = run(
+        call,
+        backup::verify(&with_identities(call, only_store(call, "verify")?)?, moment(call)?),
+    )?;
     let (number, revision) = (restored.backup.number, restored.revision);
     let verdict = if hash_compared { "equal to the cluster's" } else { "the cluster's is unknown" };
     let json = json!({
@@ -151,7 +169,15 @@ fn show(call: &Call, simple: String, json: String) -> Result<(), Failure> {
 fn describe(backup: &Manifest) -> String {
     let Manifest { number, time, oldest_revision, revision, kind, .. } = backup;
     let size = format_size(backup.bytes);
+    let kind = format!("{kind}{}", if backup.recipients().is_empty() { "" } else { ", encrypted" });
     format!("backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, {size}, {kind}")
+}
+
+fn with_identities(call: &Call, store: Store) -> Result<Store, Failure> {
+    Ok(match call.flags.string(IDENTITY.name) {
+        "" => store,
+        file => store.with_identities(Identities::read(file.as_ref()).map_err(Failure::arguments)?),
+    })
 }
 
 /// The store of a command that has no other argument.

@@ -10,7 +10,7 @@ use proto::{
 use tonic::Status;
 
 use crate::caller::Caller;
-use crate::own::{Limits, Migrate, Upgrade, traits};
+use crate::own::{Autopilot, Limits, Migrate, Upgrade, traits};
 use crate::spliced::{Messages, SplicedRange, WatchPiece, recoded};
 use crate::status::unsupported;
 
@@ -25,6 +25,8 @@ macro_rules! services {
                 #[doc = concat!("See [`", stringify!($service), "`].")]
                 pub $field: Arc<dyn $service>,
             )*
+            /// See [`Autopilot`].
+            pub autopilot: Arc<dyn Autopilot>,
             /// See [`Limits`].
             pub limits: Arc<dyn Limits>,
             /// See [`Migrate`].
@@ -34,27 +36,35 @@ macro_rules! services {
         }
 
         impl Services {
-            /// The services of a value that implements all of them but [`Limits`], [`Migrate`] and
-            /// [`Upgrade`].
+            /// The services of a value that implements all of them but [`Autopilot`], [`Limits`],
+            /// [`Migrate`] and [`Upgrade`].
             #[must_use]
             pub fn of(all: Arc<impl $($service +)* 'static>) -> Self {
                 let none = Arc::new(Unsupported);
-                let (limits, migrate, upgrade) = (none.clone(), none.clone(), none);
-                Self { $($field: all.clone(),)* limits, migrate, upgrade }
+                let (limits, migrate, upgrade) = (none.clone(), none.clone(), none.clone());
+                Self { $($field: all.clone(),)* autopilot: none, limits, migrate, upgrade }
             }
 
-            /// The services of a value that implements all of them but [`Limits`] and [`Migrate`].
+            /// Like [`of`](Self::of), for a value that also implements [`Upgrade`].
             #[must_use]
             pub fn with_upgrade_of(all: Arc<impl $($service +)* Upgrade + 'static>) -> Self {
                 Self { upgrade: all.clone(), ..Self::of(all) }
             }
 
-            /// The services of a value that implements all of them.
+            /// The services of a value that implements all of them but [`Autopilot`].
             #[must_use]
             pub fn all_of(
                 all: Arc<impl $($service +)* Limits + Migrate + Upgrade + 'static>,
             ) -> Self {
                 Self { limits: all.clone(), migrate: all.clone(), ..Self::with_upgrade_of(all) }
+            }
+
+            /// Like [`all_of`](Self::all_of), for a value that also implements [`Autopilot`].
+            #[must_use]
+            pub fn with_autopilot_of(
+                all: Arc<impl $($service +)* Autopilot + Limits + Migrate + Upgrade + 'static>,
+            ) -> Self {
+                Self { autopilot: all.clone(), ..Self::all_of(all) }
             }
         }
 
@@ -64,6 +74,7 @@ macro_rules! services {
 
         $(impl $service for Unsupported {})*
 
+        impl Autopilot for Unsupported {}
         impl Limits for Unsupported {}
         impl Migrate for Unsupported {}
         impl Upgrade for Unsupported {}

@@ -1,7 +1,7 @@
 //! The traits of etcdd's services whose methods are an [`OwnMethod`].
 
 use async_trait::async_trait;
-use proto::{OwnMethod, etcdserverpb as pb, limitspb, migratepb, upgradepb};
+use proto::{OwnMethod, autopilotpb, etcdserverpb as pb, limitspb, migratepb, upgradepb};
 use tonic::Status;
 
 use crate::caller::Caller;
@@ -32,6 +32,32 @@ pub(crate) use traits;
 
 traits! {
     unknown_service, OwnMethod;
+
+    /// `etcdd.autopilot.v1.Autopilot`: a cluster that looks after itself.
+    Autopilot {
+        /// Shows the registry and the members.
+        AutopilotStatus autopilot_status(autopilotpb::StatusRequest) -> autopilotpb::StatusResponse;
+        /// Sets the wanted members.
+        AutopilotConfigure autopilot_configure(autopilotpb::ConfigureRequest) -> autopilotpb::Done;
+        /// Moves leadership and clients away from a member, or ends that.
+        AutopilotDrain member_drain(autopilotpb::DrainRequest) -> autopilotpb::Done;
+        /// Lists what the members have seen since their start.
+        AutopilotEvents events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
+        /// Makes a token with which machines join.
+        AutopilotTokenCreate token_create(autopilotpb::TokenCreateRequest)
+            -> autopilotpb::TokenCreateResponse;
+        /// Ends a token.
+        AutopilotTokenRevoke token_revoke(autopilotpb::RevokeRequest)
+            -> autopilotpb::RevokeResponse;
+        /// Signs a client's key.
+        AutopilotCertIssue cert_issue(autopilotpb::CertIssueRequest)
+            -> autopilotpb::CertIssueResponse;
+        /// Ends a certificate, or all certificates of a user.
+        AutopilotCertRevoke cert_revoke(autopilotpb::RevokeRequest) -> autopilotpb::RevokeResponse;
+        /// Returns what a backup needs besides etcd's API.
+        AutopilotBackupFacts backup_facts(autopilotpb::BackupFactsRequest)
+            -> autopilotpb::BackupFactsResponse;
+    }
 
     /// `etcdd.limits.v1.Limits`: quotas of prefixes, and limits of users.
     Limits {

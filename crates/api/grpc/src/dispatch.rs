@@ -159,6 +159,15 @@ impl Routes {
             }};
         }
         match method {
+            OwnMethod::AutopilotBackupFacts => call!(autopilot.backup_facts),
+            OwnMethod::AutopilotCertIssue => call!(autopilot.cert_issue),
+            OwnMethod::AutopilotCertRevoke => call!(autopilot.cert_revoke),
+            OwnMethod::AutopilotConfigure => call!(autopilot.autopilot_configure),
+            OwnMethod::AutopilotDrain => call!(autopilot.member_drain),
+            OwnMethod::AutopilotEvents => call!(autopilot.events),
+            OwnMethod::AutopilotStatus => call!(autopilot.autopilot_status),
+            OwnMethod::AutopilotTokenCreate => call!(autopilot.token_create),
+            OwnMethod::AutopilotTokenRevoke => call!(autopilot.token_revoke),
             OwnMethod::LimitsChange => call!(limits.limits_change),
             OwnMethod::LimitsList => call!(limits.limits_list),
             OwnMethod::MigrateFinish => call!(migrate.migrate_finish),

@@ -56,6 +56,11 @@ pub async fn list(store: &Store) -> Result<Vec<Result<Manifest, Error>>, Error> 
     Ok(catalog.each(catalog.numbers.iter().copied()).collect().await)
 }
 
+/// The newest backup, if there is any.
+pub async fn newest(store: &Store) -> Result<Option<Manifest>, Error> {
+    Catalog::read(store).await?.newest().await
+}
+
 /// The newest backup of which all files exist. Their content is not read.
 pub async fn newest_complete(store: &Store) -> Result<Manifest, Error> {
     let catalog = Catalog::read(store).await?;
@@ -102,7 +107,7 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error>
         // Only the content of the files shows that a backup remains that can be restored.
         for backup in catalog.chain(RestorePoint::Number(newest)).await? {
             store
-                .open(&backup)
+                .fetch(&backup)
                 .await
                 .map_err(|error| Error(format!("nothing is deleted: {error}")))?;
         }

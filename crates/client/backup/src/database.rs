@@ -120,6 +120,12 @@ pub(crate) fn trailer(path: &Path) -> Result<(u64, String), Error> {
     File::open(path).and_then(read).map_err(Error::file("read", path))
 }
 
+/// The length of a file, and the digest of all of it in hexadecimal.
+pub(crate) async fn whole_digest(path: &Path) -> Result<(u64, String), Error> {
+    let length = path.metadata().map_err(Error::file("read", path))?.len();
+    Ok((length, hex(&hash(path, length).await.map_err(Error::file("read", path))?)))
+}
+
 /// Whether a file ends with this digest, and matches it.
 pub(crate) async fn has_digest(path: &Path, expected: &str) -> Result<bool, Error> {
     let (length, stored) = trailer(path)?;

@@ -29,3 +29,9 @@ impl From<client::Error> for Error {
         }
     }
 }
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        error.0
+    }
+}

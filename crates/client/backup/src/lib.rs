@@ -20,12 +20,14 @@
 //!   data of the v2 API throughout. If a backup cannot extend the chain in this way, it begins a
 //!   new one.
 //! - Data is compared with the SHA-256 in its manifest before it is used.
+//! - With recipients, the store never gets a key, a value or a user in plain text, not even in a
+//!   temporary file. Saving and retention need no private key.
 //! - Retention deletes a backup only if the later ones are known to continue its history, or if the
 //!   caller accepts a new cluster.
 //!
 //! # What it does not know
 //!
-//! The server: it uses only etcd's API and etcd's file format.
+//! The server: it uses the client API and etcd's file format.
 //!
 //! # Where to start
 //!
@@ -36,6 +38,7 @@ mod bucket;
 mod catalog;
 mod commit;
 mod database;
+mod encryption;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -49,7 +52,8 @@ mod store;
 mod verify;
 
 pub use bucket::BucketOptions;
-pub use catalog::{Pruned, RestorePoint, Retention, list, newest_complete, prune};
+pub use catalog::{Pruned, RestorePoint, Retention, list, newest, newest_complete, prune};
+pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
 pub use pending::PendingFile;

@@ -17,6 +17,9 @@ const FORMAT_WITH_V2: u32 = 2;
 /// The version for a cluster with quotas or limits of users, for the same reason.
 const FORMAT_WITH_LIMITS: u32 = 3;
 
+/// The version for encrypted backups, and for a cluster with a registry.
+const FORMAT_WITH_REGISTRY: u32 = 4;
+
 /// Describes one backup.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Manifest {
@@ -40,11 +43,22 @@ pub struct Manifest {
     pub file: String,
     /// The length of the data file.
     pub bytes: u64,
-    /// The digest with which the data file ends.
+    /// The digest with which the data file ends, or that of all of an encrypted file.
     pub(crate) sha256: String,
     pub(crate) chain: Chain,
     pub(crate) origin: Origin,
+    /// An encrypted backup has none.
     pub(crate) sample: Option<Sample>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) encryption: Option<Encryption>,
+}
+
+/// How a backup is encrypted.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Encryption {
+    pub(crate) recipients: Vec<String>,
+    /// The cluster's authorities, or an empty text, encrypted and in Base64.
+    pub(crate) authorities: String,
 }
 
 /// The kind of a backup. All kinds except `Changes` are full backups, named by their reason.
@@ -74,6 +88,10 @@ pub enum BackupKind {
     V2Changed,
     /// Quotas or limits of users had changed. Only snapshots contain them.
     LimitsChanged,
+    /// The registry of the autopilot had changed. Only snapshots contain it.
+    RegistryChanged,
+    /// The backups are encrypted to other keys. One key must open a whole chain.
+    RecipientsChanged,
 }
 
 /// The chain that ends with a backup. With it, a new backup needs only the newest manifest.
@@ -102,6 +120,12 @@ pub(crate) struct Origin {
     /// The digest of the quotas and the limits of users, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) limits_sha256: Option<String>,
+    /// The version of the registry, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) registry_version: Option<u64>,
+    /// The ID of the history, if it has one. Each restore changes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<String>,
 }
 
 /// A key that was written recently, and the digest of its record at the revision of the backup. A
@@ -126,6 +150,16 @@ impl Manifest {
         &self.origin.cluster_id
     }
 
+    /// The ID of the history, or else that of the cluster.
+    pub fn history(&self) -> &str {
+        self.origin.history.as_ref().unwrap_or(&self.origin.cluster_id)
+    }
+
+    /// The public keys to which the backup is encrypted.
+    pub fn recipients(&self) -> &[String] {
+        self.encryption.as_ref().map_or(&[], |encryption| &encryption.recipients)
+    }
+
     /// All fields, as a JSON object in one line.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a manifest contains no map")
@@ -133,7 +167,12 @@ impl Manifest {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let Self { origin, kind, .. } = self;
-        let format = if origin.limits_sha256.is_some() || *kind == BackupKind::LimitsChanged {
+        let format = if self.encryption.is_some()
+            || origin.registry_version.is_some()
+            || *kind == BackupKind::RegistryChanged
+        {
+            FORMAT_WITH_REGISTRY
+        } else if origin.limits_sha256.is_some() || *kind == BackupKind::LimitsChanged {
             FORMAT_WITH_LIMITS
         } else if origin.v2_index.is_some() || *kind == BackupKind::V2Changed {
             FORMAT_WITH_V2
@@ -147,11 +186,11 @@ impl Manifest {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let invalid = |error| format!("not a valid manifest: {error}");
         let any: Value = serde_json::from_slice(bytes).map_err(invalid)?;
-        let known = [FORMAT, FORMAT_WITH_V2, FORMAT_WITH_LIMITS].map(u64::from);
+        let known = u64::from(FORMAT)..=u64::from(FORMAT_WITH_REGISTRY);
         if let Some(format) = any["format"].as_u64().filter(|format| !known.contains(format)) {
             return Err(format!(
                 "it has format {format}, and this program reads format {FORMAT} to \
-                 {FORMAT_WITH_LIMITS}"
+                 {FORMAT_WITH_REGISTRY}"
             ));
         }
         let envelope: Envelope<Self> = serde_json::from_slice(bytes).map_err(invalid)?;
@@ -176,6 +215,8 @@ impl fmt::Display for BackupKind {
             Self::NewHistory => "full (the cluster was restored or replaced)",
             Self::V2Changed => "full (data of the v2 API has changed)",
             Self::LimitsChanged => "full (quotas or limits have changed)",
+            Self::RegistryChanged => "full (the registry of the autopilot has changed)",
+            Self::RecipientsChanged => "full (the recipients have changed)",
         })
     }
 }

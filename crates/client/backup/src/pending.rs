@@ -60,11 +60,15 @@ impl PendingFile {
         self.rename(target, |path| Ok(path.persist_noclobber(target)?))
     }
 
-    /// Creates a file with a random name in the system's temporary directory.
+    #[cfg(test)]
     pub(crate) fn temporary() -> Result<Self, Error> {
-        let directory = std::env::temp_dir();
-        let file = NamedTempFile::with_prefix_in("etcdctl-backup-", &directory);
-        let (file, path) = file.map_err(Error::file("create a file in", &directory))?.into_parts();
+        Self::within(&std::env::temp_dir())
+    }
+
+    /// Creates a file with a random name.
+    pub(crate) fn within(directory: &Path) -> Result<Self, Error> {
+        let file = NamedTempFile::with_prefix_in("etcdctl-backup-", directory);
+        let (file, path) = file.map_err(Error::file("create a file in", directory))?.into_parts();
         Ok(Self { path, file, sync_at: UNSYNCED_BYTES.into() })
     }
 

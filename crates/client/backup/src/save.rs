@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use client::{Client, Download};
+use proto::autopilotpb::BackupFactsRequest;
 
 use crate::catalog::{Catalog, age, new_data_name};
 use crate::commit::commit;
 use crate::database::{self, Input};
 use crate::error::Error;
 use crate::history::{self, Continuity};
-use crate::manifest::{BackupKind, Chain, Manifest};
+use crate::manifest::{BackupKind, Chain, Encryption, Manifest};
 use crate::pending::PendingFile;
 use crate::source::{Contents, Source};
 use crate::store::Store;
@@ -25,6 +26,9 @@ pub struct SaveOptions {
     pub full_every: Duration,
     /// Whether to continue if the newest backup is from another cluster or another history.
     pub allow_new_cluster: bool,
+    /// Whether no operator can pass `allow_new_cluster`. A cluster that was restored from the
+    /// newest history then continues by itself, and retention keeps all earlier backups.
+    pub is_unattended: bool,
 }
 
 /// The result of [`save`].
@@ -48,34 +52,49 @@ pub async fn save(
     options: SaveOptions,
     progress: impl FnMut(&Download),
 ) -> Result<Saved, Error> {
-    let data = store.stage()?;
+    let (staged, draft) = (store.stage()?, store.draft()?);
+    let data = draft.as_ref().unwrap_or(&staged);
     let catalog = Catalog::read(store).await?;
-    let source = Source::choose(cluster).await?;
-    let (mut kind, mut unproven) = (BackupKind::First, None);
+    let wanted = proto::message!(BackupFactsRequest {
+        names_history: store.encrypts() || options.is_unattended,
+        wants_authorities: store.encrypts(),
+    });
+    let source = Source::choose(cluster, wanted).await?;
+    let (mut kind, mut unproven, mut uncompared) = (BackupKind::First, None, None);
     if let Some(previous) = catalog.newest().await? {
+        check_not_exposed(store, &previous)?;
         match source.continuity(&previous).await? {
+            Continuity::Continues if previous.recipients() != store.recipients.names => {
+                kind = BackupKind::RecipientsChanged
+            }
             Continuity::Continues => kind = next_kind(&source, &catalog, &previous, options),
+            Continuity::Differs
+                if options.is_unattended && source.facts.restored_from == previous.history() =>
+            {
+                (kind, uncompared) =
+                    (BackupKind::NewHistory, Some(Error("it was restored".into())));
+            }
             Continuity::Differs => kind = new_history(store, &source, &previous, options)?,
             Continuity::Unknown => {
                 (kind, unproven) = (BackupKind::Compacted, Some(previous.clone()))
             }
         }
         if kind == BackupKind::Changes {
-            if let Some(contents) = source.changes(&data, &previous).await? {
-                let mut backup = describe(catalog.next_number(), kind, source, contents, &data)?;
+            if let Some(contents) = source.changes(data, &previous).await? {
+                let mut backup = describe(catalog.next_number(), kind, &source, contents, data)?;
+                seal(store, &source, &mut backup, (draft, &staged)).await?;
                 backup.chain = Chain {
                     changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
                     previous_sha256: Some(previous.sha256),
                     ..previous.chain
                 };
-                return commit(store, backup, data, None).await;
+                return commit(store, backup, staged, None).await;
             }
             data.clear()?;
             kind = BackupKind::Compacted;
         }
     }
-    let contents = source.snapshot(&data, progress).await?;
-    let mut uncompared = None;
+    let contents = source.snapshot(data, progress).await?;
     if let Some(previous) = unproven {
         let snapshot = Input::open(data.path(), "the member's snapshot".to_owned())?;
         match history::compare(&snapshot, store, &catalog, &previous).await {
@@ -89,9 +108,37 @@ pub async fn save(
             Err(error) => uncompared = Some(error),
         }
     }
-    let backup = describe(catalog.next_number(), kind, source, contents, &data)?;
+    let mut backup = describe(catalog.next_number(), kind, &source, contents, data)?;
+    seal(store, &source, &mut backup, (draft, &staged)).await?;
     let uncompared = uncompared.filter(|_| !options.allow_new_cluster);
-    commit(store, backup, data, uncompared).await
+    commit(store, backup, staged, uncompared).await
+}
+
+/// A forgotten flag must not put plain data into a store that was chosen for encrypted data.
+fn check_not_exposed(store: &Store, previous: &Manifest) -> Result<(), Error> {
+    if previous.encryption.is_none() || store.encrypts() {
+        return Ok(());
+    }
+    let place = store.describe("");
+    Err(Error(format!("{place} has encrypted backups; name a recipient, or choose another target")))
+}
+
+/// Moves the data from its draft to the staged file, and describes the encryption.
+async fn seal(
+    store: &Store,
+    source: &Source,
+    backup: &mut Manifest,
+    (draft, staged): (Option<PendingFile>, &PendingFile),
+) -> Result<(), Error> {
+    let Some(draft) = draft else { return Ok(()) };
+    store.recipients.copy(draft.path(), staged).await?;
+    if store.encrypts() {
+        (backup.bytes, backup.sha256) = database::whole_digest(staged.path()).await?;
+        let authorities = store.recipients.seal(&source.facts.authorities)?;
+        let recipients = store.recipients.names.clone();
+        (backup.sample, backup.encryption) = (None, Some(Encryption { recipients, authorities }));
+    }
+    Ok(())
 }
 
 /// The backups of a cluster that has lost its data must not displace the good ones.
@@ -107,8 +154,9 @@ fn new_history(
     let (stored, current) = (&previous.origin.cluster_id, &source.origin.cluster_id);
     Err(Error(format!(
         "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the endpoint \
-         does not continue them; if it was restored or replaced on purpose, pass --new-cluster",
-        store.describe("")
+         does not continue them; if it was restored or replaced on purpose, pass --new-cluster{}",
+        store.describe(""),
+        if options.is_unattended { " to one `etcdctl backup save`" } else { "" }
     )))
 }
 
@@ -130,6 +178,8 @@ fn next_kind(
         BackupKind::V2Changed
     } else if source.origin.limits_sha256 != previous.origin.limits_sha256 {
         BackupKind::LimitsChanged
+    } else if source.origin.registry_version != previous.origin.registry_version {
+        BackupKind::RegistryChanged
     } else if age(chain.began) >= options.full_every {
         BackupKind::Due
     } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_BYTES_ALLOWED) {
@@ -143,7 +193,7 @@ fn next_kind(
 fn describe(
     number: u64,
     kind: BackupKind,
-    source: Source,
+    source: &Source,
     contents: Contents,
     data: &PendingFile,
 ) -> Result<Manifest, Error> {
@@ -168,7 +218,8 @@ fn describe(
         bytes,
         sha256,
         chain,
-        origin: source.origin,
+        origin: source.origin.clone(),
         sample,
+        encryption: None,
     })
 }

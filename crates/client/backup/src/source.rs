@@ -9,6 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use prost::Message;
 use proto::V2_PROBE_REVISION;
+use proto::autopilotpb::{BackupFactsRequest, BackupFactsResponse};
 use proto::etcdserverpb::HashKvResponse;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
@@ -36,6 +37,7 @@ pub(crate) struct Source {
     /// The revision of the cluster when the backup began.
     revision: i64,
     pub(crate) origin: Origin,
+    pub(crate) facts: BackupFactsResponse,
 }
 
 /// What a data file contains. [`Manifest`] describes the fields.
@@ -50,10 +52,16 @@ pub(crate) struct Contents {
 
 impl Source {
     /// Chooses the first endpoint that is up to date.
-    pub(crate) async fn choose(cluster: &Client) -> Result<Self, Error> {
+    pub(crate) async fn choose(
+        cluster: &Client,
+        wanted: BackupFactsRequest,
+    ) -> Result<Self, Error> {
+        if cluster.endpoints().is_empty() {
+            return Self::connect(cluster.clone(), wanted).await;
+        }
         let mut failures = Vec::new();
         for endpoint in cluster.endpoints() {
-            match Self::connect(cluster.at(endpoint)?).await {
+            match Self::connect(cluster.at(endpoint)?, wanted).await {
                 Ok(source) => return Ok(source),
                 Err(error) => failures.push(format!("endpoint {endpoint:?}: {error}")),
             }
@@ -61,7 +69,7 @@ impl Source {
         Err(Error(failures.join("; ")))
     }
 
-    async fn connect(client: Client) -> Result<Self, Error> {
+    async fn connect(client: Client, wanted: BackupFactsRequest) -> Result<Self, Error> {
         // After a linearizable read, the member has applied all acknowledged writes.
         let header = client.get(Get::new("backup").count_only()).await?.header.unwrap_or_default();
         let auth = match client.auth_status().await {
@@ -86,14 +94,41 @@ impl Source {
             Err(client::Error::Refused { code: Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error.into()),
         };
+        let facts = match client.backup_facts(wanted).await {
+            Err(client::Error::Refused { code: Code::Unimplemented, .. }) => Default::default(),
+            facts => facts?,
+        };
+        let registry_version = Some(facts.registry_version).filter(|version| *version > 0);
+        let history = Some(facts.history.clone()).filter(|id| !id.is_empty());
         let (cluster_id, raft_index) = (format!("{:x}", header.cluster_id), status.raft_index);
-        let origin = Origin { cluster_id, raft_index, auth, v2_index, limits_sha256 };
-        Ok(Self { client, revision: header.revision, origin })
+        let origin = Origin {
+            cluster_id,
+            raft_index,
+            auth,
+            v2_index,
+            limits_sha256,
+            registry_version,
+            history,
+        };
+        Ok(Self { client, revision: header.revision, origin, facts })
     }
 
     /// Whether the member's history continues a backup. The cluster's ID does not decide this,
     /// because a member that is restored or emptied keeps the ID if it has the same flags.
     pub(crate) async fn continuity(&self, backup: &Manifest) -> Result<Continuity, Error> {
+        let Some(history) = &backup.origin.history else { return self.compare(backup).await };
+        // A cluster that was opened for etcd has lost its ID, and was not restored.
+        if self.facts.history != *history && !self.facts.restored_from.is_empty() {
+            return Ok(Continuity::Differs);
+        }
+        Ok(match self.compare(backup).await? {
+            Continuity::Unknown if self.facts.history == *history => Continuity::Continues,
+            continuity => continuity,
+        })
+    }
+
+    /// The same, by the data alone.
+    async fn compare(&self, backup: &Manifest) -> Result<Continuity, Error> {
         if self.origin.cluster_id != backup.origin.cluster_id
             || self.origin.raft_index < backup.origin.raft_index
             || self.revision < backup.revision

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::bucket::{Bucket, BucketOptions, Listed};
 use crate::database::{self, Input};
+use crate::encryption::{Identities, Recipients};
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::pending::{PendingFile, sync_parent};
@@ -18,7 +19,12 @@ use crate::pending::{PendingFile, sync_parent};
 pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
 
 /// A directory, or a prefix in a bucket.
-pub struct Store(StoreLocation);
+pub struct Store {
+    location: StoreLocation,
+    pub(crate) recipients: Recipients,
+    identities: Identities,
+    scratch: Option<PathBuf>,
+}
 
 enum StoreLocation {
     Directory(PathBuf),
@@ -28,22 +34,67 @@ enum StoreLocation {
 impl Store {
     /// A store in a directory. The first backup creates the directory, but not its parents.
     pub fn directory(path: PathBuf) -> Self {
-        Self(StoreLocation::Directory(path))
+        Self::at(StoreLocation::Directory(path))
     }
 
     /// A store at `bucket` or `bucket/prefix`. The bucket must exist. The scheme is `s3`, or `gs`
     /// and `az` with the features `gcs` and `azure`.
     pub fn in_bucket(scheme: &str, location: &str, options: &BucketOptions) -> Result<Self, Error> {
-        Ok(Self(StoreLocation::Bucket(Bucket::new(scheme, location, options)?)))
+        Ok(Self::at(StoreLocation::Bucket(Bucket::new(scheme, location, options)?)))
+    }
+
+    /// The same store, whose new backups are encrypted.
+    #[must_use]
+    pub fn with_recipients(self, recipients: Recipients) -> Self {
+        Self { recipients, ..self }
+    }
+
+    /// The same store, whose encrypted backups can be read.
+    #[must_use]
+    pub fn with_identities(self, identities: Identities) -> Self {
+        Self { identities, ..self }
+    }
+
+    /// The same store, with its temporary files in this directory instead of the system's. Each
+    /// backup is completed there first, so a store that hangs holds up no stream of the member.
+    #[must_use]
+    pub fn with_scratch(self, directory: PathBuf) -> Self {
+        Self { scratch: Some(directory), ..self }
+    }
+
+    /// What an encrypted backup has of the cluster's authorities; empty if it has nothing. This
+    /// fails without the right private key.
+    pub fn authorities(&self, backup: &Manifest) -> Result<String, Error> {
+        let Some(encryption) = &backup.encryption else { return Ok(String::new()) };
+        self.identities.unseal(&encryption.authorities).map_err(|error| undecrypted(backup, &error))
+    }
+
+    fn at(location: StoreLocation) -> Self {
+        let (recipients, identities) = Default::default();
+        Self { location, recipients, identities, scratch: None }
+    }
+
+    pub(crate) fn encrypts(&self) -> bool {
+        !self.recipients.names.is_empty()
+    }
+
+    fn temporary(&self) -> Result<PendingFile, Error> {
+        PendingFile::within(&self.scratch.clone().unwrap_or_else(std::env::temp_dir))
+    }
+
+    /// A file for the plain data of the next backup, unless that goes straight to the staged file.
+    pub(crate) fn draft(&self) -> Result<Option<PendingFile>, Error> {
+        let is_apart = self.encrypts() || self.scratch.is_some() && self.bucket().is_none();
+        is_apart.then(|| self.temporary()).transpose()
     }
 
     pub(crate) fn bucket(&self) -> Option<&Bucket> {
-        if let StoreLocation::Bucket(bucket) = &self.0 { Some(bucket) } else { None }
+        if let StoreLocation::Bucket(bucket) = &self.location { Some(bucket) } else { None }
     }
 
     /// The quoted address of a file, for messages.
     pub(crate) fn describe(&self, name: &str) -> String {
-        match &self.0 {
+        match &self.location {
             StoreLocation::Directory(path) => format!("{:?}", path.join(name)),
             StoreLocation::Bucket(bucket) => bucket.describe(name),
         }
@@ -55,7 +106,7 @@ impl Store {
             name: entry.file_name().display().to_string(),
             written_s: 0,
         };
-        match &self.0 {
+        match &self.location {
             StoreLocation::Directory(path) => fs::read_dir(path)
                 .and_then(|entries| entries.map(|entry| entry.map(listed)).collect())
                 .map_err(Error::file("list", path)),
@@ -65,7 +116,7 @@ impl Store {
 
     /// Reads a manifest.
     pub(crate) async fn read(&self, name: &str) -> Result<Bytes, Error> {
-        match &self.0 {
+        match &self.location {
             StoreLocation::Directory(path) => {
                 let (path, mut bytes) = (path.join(name), Vec::new());
                 File::open(&path)
@@ -79,7 +130,7 @@ impl Store {
 
     /// Writes a small file. Fails if it exists, except on a server without conditions.
     pub(crate) async fn create(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
-        match &self.0 {
+        match &self.location {
             StoreLocation::Directory(path) => {
                 let file = PendingFile::beside(&path.join(name))?;
                 file.append(&bytes)?;
@@ -91,7 +142,7 @@ impl Store {
 
     /// Creates a local file for the data of the next backup.
     pub(crate) fn stage(&self) -> Result<PendingFile, Error> {
-        let StoreLocation::Directory(path) = &self.0 else { return PendingFile::temporary() };
+        let StoreLocation::Directory(path) = &self.location else { return self.temporary() };
         if !path.is_dir() {
             let created = DirBuilder::new().mode(0o700).create(path);
             created.map_err(Error::file("create the directory", path))?;
@@ -103,22 +154,39 @@ impl Store {
 
     /// Stores a file from [`stage`](Self::stage) as the data of a backup.
     pub(crate) async fn put(&self, backup: &Manifest, data: PendingFile) -> Result<(), Error> {
-        match &self.0 {
+        match &self.location {
             StoreLocation::Directory(path) => data.publish(&path.join(&backup.file)),
             StoreLocation::Bucket(bucket) => bucket.upload(&backup.file, &data, backup.bytes).await,
         }
     }
 
-    /// Opens the data of a backup, and compares it with the manifest.
+    /// Opens the data of a backup. The reader keeps a copy open after its name has been removed.
     pub(crate) async fn open(&self, backup: &Manifest) -> Result<Input, Error> {
-        // The reader keeps the copy open after its name has been removed.
-        let copy;
-        let path = match &self.0 {
-            StoreLocation::Directory(path) => path.join(&backup.file),
+        // A wrong key shows before the download.
+        self.authorities(backup)?;
+        let ((path, _copy), name) = (self.fetch(backup).await?, self.describe(&backup.file));
+        if backup.encryption.is_none() {
+            return Input::open(&path, name);
+        }
+        let plain = self.temporary()?;
+        self.identities
+            .decrypt(&path, &plain)
+            .await
+            .map_err(|error| undecrypted(backup, &error))?;
+        Input::open(plain.path(), name)
+    }
+
+    /// Compares the data of a backup with the manifest. Returns its path, and the copy if that is one.
+    pub(crate) async fn fetch(
+        &self,
+        backup: &Manifest,
+    ) -> Result<(PathBuf, Option<PendingFile>), Error> {
+        let (path, copy) = match &self.location {
+            StoreLocation::Directory(path) => (path.join(&backup.file), None),
             StoreLocation::Bucket(bucket) => {
-                copy = PendingFile::temporary()?;
+                let copy = self.temporary()?;
                 bucket.download(&backup.file, &copy, backup.bytes).await?;
-                copy.path().to_owned()
+                (copy.path().to_owned(), Some(copy))
             }
         };
         let name = self.describe(&backup.file);
@@ -127,15 +195,19 @@ impl Store {
         if length != backup.bytes {
             return damaged(format!("it has {length} bytes instead of {}", backup.bytes));
         }
-        if !database::has_digest(&path, &backup.sha256).await? {
+        let is_intact = match backup.encryption {
+            Some(_) => database::whole_digest(&path).await?.1 == backup.sha256,
+            None => database::has_digest(&path, &backup.sha256).await?,
+        };
+        if !is_intact {
             return damaged("its SHA-256 differs from the one in its manifest".to_owned());
         }
-        Input::open(&path, name)
+        Ok((path, copy))
     }
 
     /// Deletes a file if it exists. A power failure keeps the order of deletions.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
-        match &self.0 {
+        match &self.location {
             StoreLocation::Directory(path) => match fs::remove_file(path.join(name)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
                 removed => {
@@ -146,4 +218,10 @@ impl Store {
             StoreLocation::Bucket(bucket) => bucket.delete(name).await,
         }
     }
+}
+
+fn undecrypted(backup: &Manifest, error: &std::io::Error) -> Error {
+    // A key that resists quantum computers has 2,000 characters.
+    let recipients: Vec<_> = backup.recipients().iter().map(|key| format!("{key:.62}")).collect();
+    Error(format!("backup {} is encrypted to {}: {error}", backup.number, recipients.join(", ")))
 }

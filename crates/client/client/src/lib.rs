@@ -43,6 +43,7 @@
 //! frozen members, and `watch/session.rs` for resuming watches.
 
 mod auth;
+mod autopilot;
 mod call;
 mod client;
 mod cluster;

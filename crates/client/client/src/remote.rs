@@ -67,7 +67,12 @@ impl Client {
 
     fn remote_with(&self, retrying: Option<Duration>, tokens: Option<Arc<Tokens>>) -> Services {
         let pool = Arc::clone(&self.pool);
-        Services::all_of(Arc::new(Remote { pool, timeout: self.timeout, retrying, tokens }))
+        Services::with_autopilot_of(Arc::new(Remote {
+            pool,
+            timeout: self.timeout,
+            retrying,
+            tokens,
+        }))
     }
 }
 

@@ -5,8 +5,8 @@ use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::request_op::Request;
 use proto::limits::LimitAction;
 use proto::{
-    DIVERTED, MigrationAction, OUT_OF_SERVICE, Reason, etcdserverpb as pb, health, inspectpb,
-    limitspb, migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
+    DIVERTED, MigrationAction, OUT_OF_SERVICE, Reason, autopilotpb, etcdserverpb as pb, health,
+    inspectpb, limitspb, migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
 };
 use tonic::Code;
 
@@ -96,7 +96,8 @@ rules! {
         inspectpb::TopRequest, limitspb::ListRequest, migratepb::StatusRequest;
     Always, Unlimited:
         pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest, upgradepb::StatusRequest,
-        upgradepb::FinishRequest, migratepb::HashRequest;
+        upgradepb::FinishRequest, migratepb::HashRequest, autopilotpb::StatusRequest,
+        autopilotpb::EventsRequest, autopilotpb::BackupFactsRequest, autopilotpb::DrainRequest;
     IfUndone, Short:
         pb::PutRequest, pb::DeleteRangeRequest, pb::LeaseGrantRequest, pb::LeaseRevokeRequest,
         pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest,
@@ -106,7 +107,9 @@ rules! {
         pb::AuthUserRevokeRoleRequest, pb::AuthRoleAddRequest, pb::AuthRoleDeleteRequest,
         pb::AuthRoleGrantPermissionRequest, pb::AuthRoleRevokePermissionRequest,
         v3lockpb::UnlockRequest, v3electionpb::ProclaimRequest, v3electionpb::ResignRequest,
-        limitspb::ChangeRequest, migratepb::FinishRequest, migratepb::ReopenRequest;
+        limitspb::ChangeRequest, migratepb::FinishRequest, migratepb::ReopenRequest,
+        autopilotpb::ConfigureRequest, autopilotpb::TokenCreateRequest, autopilotpb::RevokeRequest,
+        autopilotpb::CertIssueRequest;
     IfUndone, Unlimited:
         pb::DefragmentRequest, v3lockpb::LockRequest, v3electionpb::CampaignRequest,
         repairpb::MemberRepairRequest;

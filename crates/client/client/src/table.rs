@@ -2,12 +2,12 @@
 
 use futures_util::TryStreamExt;
 use proto::{
-    Method, OwnMethod, etcdserverpb as pb, health, inspectpb, limitspb, migratepb, repairpb,
-    spliced, upgradepb, v3electionpb, v3lockpb,
+    Method, OwnMethod, autopilotpb, etcdserverpb as pb, health, inspectpb, limitspb, migratepb,
+    repairpb, spliced, upgradepb, v3electionpb, v3lockpb,
 };
 use services::{
-    Auth, Caller, Cluster, Election, Health, Inspect, Kv, Lease, Limits, Lock, Maintenance,
-    Messages, Migrate, Repair, SplicedRange, Upgrade, Watch, WatchPiece, async_trait,
+    Auth, Autopilot, Caller, Cluster, Election, Health, Inspect, Kv, Lease, Limits, Lock,
+    Maintenance, Messages, Migrate, Repair, SplicedRange, Upgrade, Watch, WatchPiece, async_trait,
 };
 use tonic::Status;
 
@@ -153,6 +153,24 @@ calls! {
 
 calls! {
     OwnMethod;
+    autopilot: Autopilot {
+        unary AutopilotStatus autopilot_status(autopilotpb::StatusRequest)
+            -> autopilotpb::StatusResponse;
+        unary AutopilotConfigure autopilot_configure(autopilotpb::ConfigureRequest)
+            -> autopilotpb::Done;
+        unary AutopilotDrain member_drain(autopilotpb::DrainRequest) -> autopilotpb::Done;
+        unary AutopilotEvents events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
+        unary AutopilotTokenCreate token_create(autopilotpb::TokenCreateRequest)
+            -> autopilotpb::TokenCreateResponse;
+        unary AutopilotTokenRevoke token_revoke(autopilotpb::RevokeRequest)
+            -> autopilotpb::RevokeResponse;
+        unary AutopilotCertIssue cert_issue(autopilotpb::CertIssueRequest)
+            -> autopilotpb::CertIssueResponse;
+        unary AutopilotCertRevoke cert_revoke(autopilotpb::RevokeRequest)
+            -> autopilotpb::RevokeResponse;
+        unary AutopilotBackupFacts backup_facts(autopilotpb::BackupFactsRequest)
+            -> autopilotpb::BackupFactsResponse;
+    }
     limits: Limits {
         unary LimitsList limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
         unary LimitsChange limits_change(limitspb::ChangeRequest) -> limitspb::LimitsResponse;

@@ -10,6 +10,7 @@ use raftlog::Identity;
 use state::{Member, Version};
 use units::{ClusterId, Index, NodeId};
 
+use crate::canvass::{Canvass, Holding};
 use crate::facts::{Directory, LogSummary, MemberView, Membership, Origin, RepairNote};
 use crate::stop::StopReason;
 use crate::survey::{Others, Surveyed};
@@ -59,6 +60,22 @@ pub enum Effect {
     Found(Vec<Member>),
     /// Durably note that this member has run before, and has no log.
     NoteEmptied(NodeId),
+
+    /// Read the IDs in the log, and close it again: [`Event::Identified`].
+    Identify,
+    /// Show to other machines what this one holds, and ask them the same: [`Event::Canvassed`].
+    Canvass(Holding),
+    /// Ask the member at this address to add this one as a learner. [`Event::Declined`] can follow.
+    Enlist(String),
+    /// Look into the target of backups: [`Event::BackupsListed`], or [`Event::Declined`].
+    ListBackups,
+    /// Stop showing this machine as empty. Draw random IDs for a cluster of these founders:
+    /// [`Event::Drawn`].
+    Draw(Vec<Member>),
+    /// Like [`Draw`](Self::Draw), and write the newest backup into the data directory.
+    Restore(Vec<Member>),
+    /// Close the member's files, and rename them.
+    SetAside(Aside),
 
     /// Open the engine and the witness of a journal's member: [`Event::CopyOpened`].
     OpenCopy,
@@ -132,6 +149,16 @@ pub enum Event {
         /// How the flags differ from the list, in etcd's words. It is set if `own` is not.
         mismatch: Option<String>,
     },
+    /// The IDs in the log.
+    Identified(Identity),
+    /// What the other machines have answered.
+    Canvassed(Canvass),
+    /// The effect has had no result, and can be tried again. The text says what is missing.
+    Declined(String),
+    /// Whether there is a backup. Without a target, there is none.
+    BackupsListed(bool),
+    /// The cluster that the autopilot founds.
+    Drawn(Origin),
     /// What a journal's member has stored.
     CopyOpened {
         /// The cluster from which it has data.
@@ -147,6 +174,15 @@ pub enum Event {
     Running(Box<MemberView>),
     /// What the member knows.
     Observed(Box<MemberView>),
+}
+
+/// Why the files of a member are set aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aside {
+    /// They are of no use to the cluster.
+    Replaced,
+    /// They are from a first start that has stored neither a vote nor a committed entry.
+    Unused,
 }
 
 /// What a failure means for the member's data.
@@ -204,6 +240,8 @@ pub enum StartRefusal {
     AlreadyBootstrapped(NodeId),
     /// The member has no log, but has run in its cluster.
     Emptied(NodeId),
+    /// An operator has removed the member.
+    Removed,
     /// No member of the cluster answers.
     ClusterUnknown,
     /// The flags list other members than the cluster has. The text is etcd's.

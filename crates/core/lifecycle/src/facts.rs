@@ -21,6 +21,10 @@ pub struct Flags {
     pub has_journal: bool,
     /// `--auto-repair`
     pub auto_repair: bool,
+    /// `--autopilot`
+    pub autopilot: bool,
+    /// `--autopilot-restore`
+    pub restores: bool,
     /// `--force-new-cluster`
     pub force_new: bool,
     /// The feature gate `InitialCorruptCheck`.
@@ -78,6 +82,8 @@ pub enum RepairNote {
     LeftOpen,
     /// The engine is damaged.
     Damaged,
+    /// The member was removed. With the autopilot, it may return as another one.
+    Removed,
 }
 
 /// What an opened log contains.

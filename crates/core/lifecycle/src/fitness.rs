@@ -20,12 +20,16 @@ pub enum Fitness {
     Fit,
     /// It refuses writes for lack of disk space, and another member has space.
     LowOnSpace,
+    /// Like [`LowOnSpace`](Self::LowOnSpace), and its disk is full. It is about to fall behind.
+    OutOfSpace,
     /// Its probe is late, and it reaches no quorum.
     CutOff,
     /// Its probe is late, although another member serves.
     Behind,
     /// Like [`Behind`](Self::Behind), and its disk is full. etcd would exit.
     Full,
+    /// An operator is about to stop it.
+    Drained,
 }
 
 /// The answers of a member's peers. A peer that has not answered in time is missing.
@@ -54,6 +58,12 @@ impl Fitness {
     /// Whether the member keeps up with its cluster.
     #[must_use]
     pub fn is_current(self) -> bool {
+        matches!(self, Self::Fit | Self::LowOnSpace | Self::OutOfSpace)
+    }
+
+    /// Whether a stream that could move to another member should stay.
+    #[must_use]
+    pub fn keeps_streams(self) -> bool {
         matches!(self, Self::Fit | Self::LowOnSpace)
     }
 
@@ -65,7 +75,8 @@ impl Fitness {
             Self::LowOnSpace => Some("this member is low on disk space"),
             Self::CutOff => Some("this member reaches no quorum"),
             Self::Behind => Some("this member is behind the others, or does not reach the leader"),
-            Self::Full => Some("this member's disk is full"),
+            Self::OutOfSpace | Self::Full => Some("this member's disk is full"),
+            Self::Drained => Some("this member is drained"),
         }
     }
 }

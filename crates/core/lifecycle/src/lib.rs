@@ -12,6 +12,7 @@
 //! | [`oversight`] | whether its peers show that it has started in a wrong way | `member` |
 //! | [`registration`] | with a journal: which members are listed | `host` |
 //! | [`checkpoints`] | with a journal: when checkpoints are stored, and entries trimmed | `host` |
+//! | [`canvass`] | with the autopilot: whether a member founds, joins or waits | [`start`] |
 //! | [`changes`] | whether a change of members is safe | `host` |
 //! | [`Stalls`] | whether a leader must ask a quorum before it renews a lease | `host` |
 //! | [`Condition`] | whether the member can serve a call, a stream or a health page | `api` |
@@ -39,6 +40,7 @@
 
 extern crate alloc;
 
+pub mod canvass;
 pub mod changes;
 pub mod checkpoints;
 mod compat;
@@ -56,7 +58,7 @@ mod wait;
 
 pub use compat::Ending;
 pub use condition::{Condition, Need, Obstacle};
-pub use effect::{Cause, Effect, Event, Next, Notice, StartRefusal};
+pub use effect::{Aside, Cause, Effect, Event, Next, Notice, StartRefusal};
 pub use facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };

@@ -19,7 +19,10 @@
 //! | anything else | a journal | registers if the journal has its cluster; otherwise refuses |
 //!
 //! Parts refuse a directory that other parts have written, and a journal's member refuses that of
-//! etcd. The functions below follow the rows of the table.
+//! etcd. The functions below follow the rows of the table. With `--autopilot`, the table in
+//! [`canvass`](crate::canvass) replaces `new` and `existing`, and precedes each repair.
+
+mod autopilot;
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -34,7 +37,8 @@ use state::{Member, Version};
 use tracing::{error, info, warn};
 use units::{ClusterId, Index, NodeId, planted};
 
-use crate::effect::{Cause, Effect, Event, Next, Notice, StartRefusal};
+use crate::canvass::Holding;
+use crate::effect::{Aside, Cause, Effect, Event, Next, Notice, StartRefusal};
 use crate::facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };
@@ -87,6 +91,8 @@ enum Stage {
     Converting(Vec<Surveyed>, String),
     Founding(Origin),
     Joining(Origin),
+    /// What the directory holds, and the founders once all of them are empty.
+    Canvassing(Holding, Vec<Member>),
     Finding(JournalSearch),
     /// Whether the cluster was open when the member began to run.
     Running(bool),
@@ -134,6 +140,10 @@ impl Lifecycle {
             Event::Inspected(Directory::OfEtcd) => {
                 Ok(vec![Effect::BeginConversion, Effect::Inspect])
             }
+            Event::Inspected(Directory::Own(contents)) if self.must_ask_first(&contents) => {
+                self.contents = contents;
+                Ok(vec![Effect::Identify])
+            }
             Event::Inspected(Directory::Own(contents)) => self.inspected(contents),
             Event::OthersListed(members) => {
                 self.stage = Stage::Converting(Vec::new(), String::new());
@@ -141,7 +151,16 @@ impl Lifecycle {
             }
             Event::Probed(others) => self.probed(others),
             Event::Opened(log) => Ok(self.opened(log)),
-            Event::EngineOpened(Index(0)) => Ok(vec![Effect::Discover]),
+            Event::EngineOpened(Index(0)) => Ok(self.first_start()),
+            Event::EngineOpened(_) if self.flags.autopilot => Ok(self.canvass(Holding::Engine)),
+            Event::Identified(identity) => Ok(self.canvass(Holding::Log(identity))),
+            Event::Canvassed(canvass) => self.canvassed(&canvass),
+            Event::Declined(missing) => Ok(self.canvass_later(missing)),
+            Event::BackupsListed(has_any) => Ok(self.found_unless(has_any)),
+            Event::Drawn(origin) => {
+                self.flags.joins = false;
+                Ok(self.enter(&origin, None))
+            }
             Event::EngineOpened(applied) => Err(StartRefusal::LogMissing(applied)),
             Event::Discovered(origin) => {
                 self.stage = Stage::Founding(origin);
@@ -179,6 +198,7 @@ impl Lifecycle {
             Effect::Repair => Wait::Repair,
             Effect::Inspect | Effect::Open | Effect::OpenCopy | Effect::Run { .. } => Wait::Data,
             Effect::Discover => Wait::Discovery,
+            Effect::Restore(_) => Wait::Restore,
             Effect::AskMembers => Wait::MemberList,
             Effect::ReadHead if !matches!(self.wait, Some(Wait::Journal(_))) => Wait::Journal(None),
             Effect::CheckData | Effect::CompareBesideEtcd => Wait::Comparison,
@@ -209,7 +229,7 @@ impl Lifecycle {
             Some((RepairNote::Outdated, why)) => return Err(StartRefusal::Outdated(why)),
             Some((RepairNote::LeftOpen, _)) => flags.can_repair(),
             Some((RepairNote::Damaged, _)) => flags.repairs(),
-            None => !has_engine && flags.repairs(),
+            Some((RepairNote::Removed, _)) | None => !has_engine && flags.repairs(),
         };
         match (has_engine, has_log) {
             (_, true) if needs_repair => {
@@ -220,7 +240,7 @@ impl Lifecycle {
             (true, true) => Ok(vec![Effect::Open]),
             (false, true) => Err(StartRefusal::EngineMissing),
             (true, false) => Ok(vec![Effect::OpenEngine]),
-            (false, false) => Ok(vec![Effect::Discover]),
+            (false, false) => Ok(self.first_start()),
         }
     }
 
@@ -295,6 +315,10 @@ impl Lifecycle {
         } else {
             log.is_unused() && !planted!(FoundingNotCompleted)
         };
+        if is_unused && self.flags.autopilot {
+            // The random IDs of an interrupted founding are lost, and no other machine has them.
+            return self.set_aside(Aside::Unused);
+        }
         if is_unused && (!self.flags.joins || log.is_of_founder()) {
             return vec![Effect::Discover];
         }
@@ -493,6 +517,9 @@ impl Lifecycle {
         let repair_if = |repairs: bool| if repairs { Next::Repair } else { Next::Fail };
         match cause {
             Cause::Stopped(StopReason::Removed) if flags.has_journal => (None, Next::Rejoin),
+            Cause::Stopped(StopReason::Removed) if flags.autopilot => {
+                (Some(RepairNote::Removed), Next::Rejoin)
+            }
             Cause::Stopped(StopReason::Removed) => (None, Next::Retire),
             Cause::Stopped(StopReason::JournalLoss(_)) => (None, Next::SyncAndFail),
             Cause::Stopped(StopReason::LeftOpen) if flags.can_repair() => {

@@ -26,6 +26,10 @@ pub enum Wait {
     Repair,
     /// It resolves the names in its flags, or asks the discovery service.
     Discovery,
+    /// The autopilot can neither found nor join a cluster yet. The text says what is missing.
+    Autopilot(String),
+    /// It restores a backup.
+    Restore,
     /// It asks the members in its flags for their list of members.
     MemberList,
     /// It calls its journal, which may have this fault.
@@ -101,6 +105,8 @@ impl fmt::Display for Wait {
             Self::Conversion => "the conversion of etcd's data directory",
             Self::Repair => "a copy of the data that a majority of the voters confirms",
             Self::Discovery => "the addresses of the other members",
+            Self::Autopilot(what) => what,
+            Self::Restore => "the restore of a backup",
             Self::MemberList => "the list of members",
             Self::Journal(None) => "the journal",
             Self::Journal(Some(fault)) => return write!(f, "the journal: {fault}"),

@@ -25,6 +25,7 @@ use core::ops::Bound;
 use backend::{Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use mvcc::RevisionKey;
+use prost::Message;
 use proto::limits::RECORD_KEY;
 use serde_json::json;
 use units::{NodeId, Revision};
@@ -34,6 +35,7 @@ pub use self::open::{OpenState, dump_open, stream_open, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
 use crate::records::limits::Limits;
+use crate::records::registry;
 use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
 pub use mvcc::Stored;
 
@@ -48,6 +50,8 @@ pub const KEY: &str = "key";
 pub const LIMITS: &str = proto::limits::BUCKET;
 /// The bucket of the applied index, the compactions and the storage version.
 pub const META: &str = "meta";
+/// The bucket of the registry of the autopilot.
+pub const REGISTRY: &str = "etcdd_registry";
 /// The bucket of the v2 store. The keys of its table can be too long for a bucket, so the records
 /// are numbered: number u64 BE → length of the key u32 BE · key · value.
 pub const V2: &str = "etcdd_v2";
@@ -78,6 +82,8 @@ enum Origin {
     V2,
     /// The limits for tenants. A dump has no such bucket if there are none.
     Limits,
+    /// What a restored cluster keeps of the registry, if it keeps anything.
+    Registry,
     /// A few records that describe the cluster and the file.
     Computed(fn(&Published) -> Pairs),
 }
@@ -85,13 +91,14 @@ enum Origin {
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// All buckets, sorted by name.
-const BUCKETS: [(&str, Origin); 12] = [
+const BUCKETS: [(&str, Origin); 13] = [
     ("alarm", Origin::Table(ALARMS)),
     (AUTH_BUCKET, Origin::Table(AUTH)),
     ("authRoles", Origin::Table(AUTH_ROLES)),
     ("authUsers", Origin::Table(AUTH_USERS)),
     (CLUSTER, Origin::Computed(|_| Vec::new())),
     (LIMITS, Origin::Limits),
+    (REGISTRY, Origin::Registry),
     (V2, Origin::V2),
     (KEY, Origin::Versions),
     ("lease", Origin::Table(LEASES)),
@@ -121,6 +128,7 @@ pub fn dump<E>(
     for (name, origin) in BUCKETS {
         let is_unused = match origin {
             Origin::Limits => published.limits.is_empty(),
+            Origin::Registry => published.registry.for_snapshot().is_none(),
             Origin::V2 => !published.v2.is_used,
             Origin::Table(_) | Origin::Versions | Origin::Computed(_) => false,
         };
@@ -145,6 +153,9 @@ pub fn dump<E>(
 ///
 /// A fault of the engine.
 pub fn needed_level(view: &dyn View) -> Result<Level, Fault> {
+    if registry::open(view)?.version > 0 {
+        return Ok(Level::REGISTRY);
+    }
     Ok(level_of(&Limits::open(view)?, v2store::Store::open(view)?.summary()))
 }
 
@@ -183,6 +194,11 @@ impl Origin {
             }
             Self::Limits if published.limits.is_empty() => {}
             Self::Limits => _ = step(RECORD_KEY, &published.limits.list().to_record()),
+            Self::Registry => {
+                if let Some(kept) = published.registry.for_snapshot() {
+                    _ = step(crate::tables::REGISTRY, &kept.encode_to_vec());
+                }
+            }
             Self::Versions => published.snapshot.each_stored(&mut step)?,
             Self::Computed(compute) => {
                 let mut pairs = compute(published);

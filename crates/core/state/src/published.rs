@@ -10,6 +10,7 @@ use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use mvcc::{Interval, Snapshot};
 use proto::OUT_OF_SERVICE;
+use proto::autopilotpb::Registry;
 use proto::inspectpb::UsageRequest;
 use units::{ConfState, NodeId, Position, planted};
 use v2store::Summary;
@@ -49,6 +50,7 @@ pub struct Published {
     /// When leases have last got a key.
     pub(crate) attached: Arc<Attached>,
     pub(crate) limits: Arc<Limits>,
+    pub(crate) registry: Arc<Registry>,
     pub(crate) v2: Summary,
     pub(crate) open_version: Option<Version>,
     pub(crate) floor: Option<Position>,
@@ -137,6 +139,12 @@ impl Published {
     #[must_use]
     pub fn floor(&self) -> Option<Position> {
         self.floor
+    }
+
+    /// The replicated state of the autopilot. States share it until it changes.
+    #[must_use]
+    pub fn registry(&self) -> &Arc<Registry> {
+        &self.registry
     }
 
     /// The quotas of prefixes with their usage, and the limits of users. This does not read the

@@ -7,4 +7,5 @@ pub(crate) mod limits;
 pub(crate) mod members;
 pub(crate) mod out_of_service;
 pub(crate) mod quota;
+pub(crate) mod registry;
 pub(crate) mod users;

@@ -42,6 +42,18 @@ pub struct Introduction {
     pub release: String,
     /// Whether it serves as a learner, so that it must not be promoted automatically.
     pub is_replica: bool,
+    /// How it steers the cluster while it leads; `None` if it does not.
+    pub steering: Option<SteeringConfig>,
+}
+
+/// How a leader chooses the voters and its successor.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct SteeringConfig {
+    /// For how long a member must be silent before it is replaced; `None` without the autopilot.
+    pub replace_after: Option<Duration>,
+    /// The healthy voter with the highest value leads.
+    pub priority: i64,
 }
 
 /// The pauses between the leader's checks of the cluster. `None` disables a check.

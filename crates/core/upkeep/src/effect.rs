@@ -13,6 +13,7 @@ use units::{Index, NodeId, Revision, Term};
 
 use crate::digest::Digest;
 use crate::error::{RepairError, TaskError};
+use crate::incident::Incident;
 use crate::question::{Answer, Hashed, Question, Roster};
 
 /// Identifies a task until its result has arrived. A restarted machine uses the same ids again.
@@ -39,6 +40,8 @@ pub enum Effect {
     /// Do not trim entries that become durable in the engine from now on, until
     /// [`ReleaseLog`](Self::ReleaseLog).
     HoldLog,
+    /// Remember for operators that this member has caused the incident, for this reason.
+    Note(Incident, String),
     /// The log may be trimmed again.
     ReleaseLog,
     /// Answer all operators that wait for the repair of this member.
@@ -106,6 +109,8 @@ pub enum Task {
         /// The header of the copy.
         header: Bytes,
     },
+    /// Remove this member if that is safe, and if this one still leads.
+    Remove(NodeId),
     /// With the state machine's owner: apply the log to the copy up to the applied index, and
     /// replace the engine's content with it, atomically and durably.
     Replace,

@@ -27,6 +27,8 @@ pub(crate) struct Facts {
     pub(crate) has_keys: bool,
     /// The term that this member leads, once it has applied all entries of earlier terms.
     pub(crate) leading: Option<Term>,
+    /// When this member has last stopped leading.
+    pub(crate) led_until: Option<Time>,
     /// Since when each peer is connected.
     pub(crate) connected: BTreeMap<NodeId, Time>,
     /// How often the data of this member was replaced, or another one has announced its repair. A
@@ -56,6 +58,16 @@ impl Facts {
     /// Whether this member has yet to add itself to the members. It can lead before that.
     pub(crate) fn is_unregistered(&self) -> bool {
         self.members_register && !self.state.members.current.contains_key(&self.config.node)
+    }
+
+    /// For how long a member may be silent; `None` without the autopilot.
+    pub(crate) fn replace_after(&self) -> Option<Duration> {
+        self.introduction.steering?.replace_after
+    }
+
+    /// Whether the autopilot decides how many voters there are.
+    pub(crate) fn counts_voters(&self) -> bool {
+        self.replace_after().is_some() && self.state.registry().voters > 0
     }
 
     /// Whether the alarm CORRUPT names this member.

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::string::ToString;
 
 use node::Urgency;
 use state::Command;
@@ -9,6 +10,7 @@ use units::{Index, NodeId, Term, Time};
 
 use crate::effect::{Effect, Output, Task, TaskId};
 use crate::error::TaskError;
+use crate::incident::Incident;
 use crate::question::{Answer, Question};
 
 /// The effects that wait for the owner, and what the machines wait for.
@@ -69,6 +71,10 @@ impl Io {
     pub(crate) fn propose(&mut self, command: Command, by_leader_of: Option<Term>) -> TaskId {
         let command = Box::new(command);
         self.run(Task::Propose { command, urgency: Urgency::Ordinary, by_leader_of })
+    }
+
+    pub(crate) fn note(&mut self, incident: Incident, reason: impl ToString) {
+        self.effects.push_back(Effect::Note(incident, reason.to_string()));
     }
 
     /// Waits for the result of a task.

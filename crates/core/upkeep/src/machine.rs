@@ -25,6 +25,7 @@ use crate::promotion::Promotion;
 use crate::question::{Answer, Question, RepairAction, RepairStep, Roster};
 use crate::repair::{KeptStates, OnlineRepair, RepairRequests};
 use crate::request_error::RequestError;
+use crate::steering::{Steering, candidacy};
 use crate::upgrade::Upgrades;
 use crate::versions::{Agreement, Downgrade, Publication};
 
@@ -39,6 +40,7 @@ pub struct Upkeep {
     compaction_checks: CompactionChecks,
     sampling: Sampling,
     promotion: Promotion,
+    steering: Steering,
     migration: Migration,
     upgrades: Upgrades,
     comparisons: Comparisons,
@@ -81,6 +83,7 @@ impl Upkeep {
                 config,
                 state: state.closed(),
                 leading: None,
+                led_until: None,
                 connected: BTreeMap::new(),
                 replacements: 0,
                 is_in_repair: false,
@@ -97,6 +100,7 @@ impl Upkeep {
             compaction_checks: CompactionChecks::default(),
             sampling: Sampling::default(),
             promotion: Promotion::default(),
+            steering: Steering::default(),
             migration: Migration::default(),
             upgrades: Upgrades::default(),
             comparisons: Comparisons::default(),
@@ -149,7 +153,11 @@ impl Upkeep {
             }
             Event::Connection { peer, since: None } => _ = self.facts.connected.remove(&peer),
             Event::Finished { id, result } => self.io.finished = Some((id, result)),
-            Event::Leading(term) => self.facts.leading = term,
+            Event::Leading(term) => {
+                if mem::replace(&mut self.facts.leading, term).is_some() {
+                    self.facts.led_until = Some(now);
+                }
+            }
             Event::Marked { mark, state } => {
                 self.facts.learn(&state);
                 match mark {
@@ -219,7 +227,13 @@ impl Upkeep {
             .or_else(|| self.sampling.advance(io, facts))
             .or_else(|| self.keyspace_checks.advance(io, facts))
             .or_else(|| self.compaction_checks.advance(io, facts))
-            .or_else(|| self.promotion.advance(io, facts, &mut self.keyspace_checks))
+            .or_else(|| {
+                self.promotion.advance(io, facts, &mut self.keyspace_checks, &self.steering)
+            })
+            .or_else(|| {
+                (!self.promotion.is_changing() || self.steering.is_waiting())
+                    .then(|| self.steering.advance(io, facts))?
+            })
             .or_else(|| self.migration.advance(io, facts))
             .or_else(|| self.upgrades.advance(io, facts))
             .or_else(|| self.comparisons.advance(io, facts))
@@ -283,6 +297,7 @@ impl Upkeep {
                 Some(reason) => Answer::OutOfService(format!("since entry {}", reason.index)),
                 None => Answer::Standing(standing(&self.facts)),
             }),
+            Question::Candidacy(()) => Some(Answer::Candidacy(candidacy(&self.io, &self.facts))),
             Question::Sample(_) if self.facts.is_out_of_service() => {
                 Some(RequestError::Unhealthy.into())
             }
@@ -298,6 +313,7 @@ impl Upkeep {
             | Question::Promote(_)
             | Question::Hash(_)
             | Question::Probe(())
+            | Question::Events(())
             | Question::JournalFull(()) => return Reply::Never,
         };
         answer.map_or(Reply::Later, Reply::Now)

@@ -16,8 +16,10 @@ use crate::checks::KeyspaceChecks;
 use crate::effect::{Output, Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
+use crate::incident::Incident;
 use crate::io::Io;
 use crate::question::{Answer, Question};
+use crate::steering::{ROUND, Steering};
 use crate::survey::is_unknown;
 
 /// For how long a member must have been connected to count as healthy, as in etcd.
@@ -50,21 +52,31 @@ enum Phase {
 }
 
 impl Promotion {
+    /// Whether a promotion is proposed.
+    pub(crate) fn is_changing(&self) -> bool {
+        matches!(self.phase, Phase::Promoting(..))
+    }
+
     pub(crate) fn advance(
         &mut self,
         io: &mut Io,
         facts: &Facts,
         checks: &mut KeyspaceChecks,
+        steering: &Steering,
     ) -> Option<()> {
         let next = match self.phase {
             Phase::Choosing => Ok(match self.candidates.pop() {
-                Some(to) if facts.is_learner(to) => Phase::AskingStanding(
+                Some(to) if facts.is_learner(to) && steering.may_promote(facts, to) => Phase::AskingStanding(
                     to,
                     io.run(Task::Ask { to, question: Question::Standing(()) }),
                 ),
                 Some(_) => Phase::Choosing,
                 None => {
-                    self.pause.wait(io, facts, facts.config.checks.learners)?;
+                    let mut learners = facts.state.conf_state.learners.iter();
+                    let has_vacancy = facts.counts_voters() && learners.any(|id| steering.may_promote(facts, *id));
+                    let pause = facts.config.checks.learners.or(has_vacancy.then_some(ROUND));
+                    self.goal = self.goal.filter(|_| pause.is_some());
+                    self.pause.wait(io, facts, pause)?;
                     Phase::ReadingStatus(io.run(Task::Status))
                 }
             }),
@@ -92,11 +104,17 @@ impl Promotion {
                     Phase::Choosing
                 }
             }),
-            Phase::ProbingAgain(id, task) => Ok(io
-                .answer(task)?
-                .map_or(Phase::Choosing, |_| Phase::Promoting(id, io.run(Task::Promote(id))))),
+            Phase::ProbingAgain(id, task) => Ok(match io.answer(task)? {
+                Ok(_) if steering.may_promote(facts, id) => Phase::Promoting(id, io.run(Task::Promote(id))),
+                _ => Phase::Choosing,
+            }),
             Phase::Promoting(id, task) => io.result(task)?.map(|_| {
-                info!("promoted-member-id" = %id, "promoted a learner automatically");
+                let reason = match facts.counts_voters() {
+                    true => "it has caught up, and the cluster has too few voters",
+                    false => "it has caught up",
+                };
+                info!("promoted-member-id" = %id, "reason" = reason, "promoted a learner automatically");
+                io.note(Incident::Promoted(id), reason);
                 Phase::Choosing
             }),
         };

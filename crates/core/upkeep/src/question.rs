@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use prost::{Enumeration, Message, Oneof};
+use proto::autopilotpb::EventList;
 use proto::etcdserverpb::HashKvResponse;
 use proto::upgradepb;
 use state::{Members, Refusal};
@@ -63,6 +64,12 @@ pub enum Question {
     /// Whether the member's own reads are late. Programs that make none do not answer.
     #[prost(message, tag = "12")]
     Probe(()),
+    /// How the member takes part in steering. Programs without steering do not answer.
+    #[prost(message, tag = "13")]
+    Candidacy(()),
+    /// What the member has seen since its start. Programs that keep no events do not answer.
+    #[prost(message, tag = "14")]
+    Events(()),
 }
 
 /// An answer to a [`Question`].
@@ -128,6 +135,29 @@ pub enum Answer {
     /// A [`ProbeReport`].
     #[prost(enumeration = "ProbeReport", tag = "19")]
     Probe(i32),
+    /// How the member takes part in steering.
+    #[prost(message, tag = "20")]
+    Candidacy(Candidacy),
+    /// What the member has seen.
+    #[prost(message, tag = "21")]
+    Events(EventList),
+}
+
+/// The answer to [`Question::Candidacy`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Candidacy {
+    /// Whether the member runs with the autopilot.
+    #[prost(bool, tag = "1")]
+    pub has_autopilot: bool,
+    /// Whether it is to stay a learner.
+    #[prost(bool, tag = "2")]
+    pub is_replica: bool,
+    /// Its priority as a leader.
+    #[prost(sint64, tag = "3")]
+    pub priority: i64,
+    /// Whether it does not claim the leadership, because it has just lost it.
+    #[prost(bool, tag = "4")]
+    pub yields: bool,
 }
 
 /// The answer to [`Question::Probe`].
@@ -335,7 +365,7 @@ pub(crate) fn copy_header(repair: u64) -> Bytes {
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     question: Option<Question>,
 }
 
@@ -343,7 +373,7 @@ struct Asked {
 struct Answered {
     #[prost(
         oneof = "Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
     )]
     answer: Option<Answer>,
 }

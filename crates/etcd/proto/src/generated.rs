@@ -23,6 +23,13 @@ pub mod health {
 
 /// The nesting follows the name of the package, because generated paths are relative.
 pub(crate) mod etcdd {
+    pub(crate) mod autopilot {
+        /// etcdd's own service for the autopilot, package `etcdd.autopilot.v1`.
+        pub mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/etcdd.autopilot.v1.rs"));
+        }
+    }
+
     pub(crate) mod inspect {
         /// etcdd's own service for sizes and traffic, package `etcdd.inspect.v1`.
         pub mod v1 {

@@ -4,6 +4,7 @@
 use core::fmt;
 
 use crate::authpb::User;
+use crate::autopilotpb::{BackupFactsResponse, TokenCreateResponse};
 use crate::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
     InternalAuthenticateRequest,
@@ -27,7 +28,9 @@ shown! {
     AuthUserChangePasswordRequest: name;
     AuthenticateRequest: name;
     AuthenticateResponse: header;
+    BackupFactsResponse: registry_version history restored_from;
     InternalAuthenticateRequest: name;
+    TokenCreateResponse: ;
     User: name roles options;
 }
 

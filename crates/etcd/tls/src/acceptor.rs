@@ -16,6 +16,7 @@ use tokio_rustls::server::TlsStream;
 use crate::address::check_address;
 use crate::names::Names;
 use crate::reloading::Reloading;
+use crate::revocations::Revocations;
 use crate::verify::{OfClients, Refusal, Rules};
 use crate::words::{Failure, in_words};
 use crate::{Error, Handshake, Protocol, Refused, Settings, read};
@@ -29,6 +30,9 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Acceptor {
     prepared: Arc<Reloading<Prepared>>,
     checks_addresses: bool,
+    revocations: Revocations,
+    /// The protocol whose clients need no certificate.
+    guests: Option<&'static [u8]>,
 }
 
 /// Why a connection was rejected.
@@ -54,8 +58,28 @@ impl Acceptor {
         let checks_addresses = settings.checks_addresses;
         let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
-        let make = move || Prepared::read(&settings, &protocols);
-        Self { prepared: Arc::new(Reloading::new(files, make)), checks_addresses }
+        let revocations = Revocations::default();
+        let shared = revocations.clone();
+        let make = move || Prepared::read(&settings, &protocols, &shared);
+        Self {
+            prepared: Arc::new(Reloading::new(files, make)),
+            checks_addresses,
+            revocations,
+            guests: None,
+        }
+    }
+
+    /// The same acceptor, except that [`accept`](Self::accept) asks no client for a certificate that
+    /// offers this application protocol. **The server must treat clients without one as strangers.**
+    #[must_use]
+    pub fn with_guests(self, protocol: &'static [u8]) -> Self {
+        Self { guests: Some(protocol), ..self }
+    }
+
+    /// The certificates that this acceptor refuses, besides those in the file of its settings.
+    #[must_use]
+    pub fn revocations(&self) -> &Revocations {
+        &self.revocations
     }
 
     /// The configuration for the next handshake.
@@ -97,7 +121,14 @@ impl Acceptor {
             let named = start.client_hello().server_name().unwrap_or_default().to_owned();
             // The name is stored outside of this future, because a timeout drops the future.
             server_name.clone_from(&named);
-            let handshake = self.handshake().map_err(|error| Failure::new(error.to_string()))?;
+            let offers = |name: &&[u8]| {
+                start.client_hello().alpn().is_some_and(|mut all| all.any(|it| it == *name))
+            };
+            let handshake = match self.guests.filter(offers) {
+                Some(protocol) => self.handshake_with_guest(protocol),
+                None => self.handshake(),
+            };
+            let handshake = handshake.map_err(|error| Failure::new(error.to_string()))?;
             let stream = start.into_stream(handshake.config()).await;
             let stream = stream.map_err(|error| Failure::of(&error, handshake.refused()))?;
             self.check(&stream, from).await?;
@@ -109,6 +140,13 @@ impl Acceptor {
             Err(_) => Failure::new("i/o timeout".to_owned()),
         };
         Err(Rejected { server_name, names, why, was_silent })
+    }
+
+    fn handshake_with_guest(&self, protocol: &[u8]) -> Result<Handshake<ServerConfig>, Error> {
+        let usual = Prepared::clone(&*self.prepared.current()?);
+        let open =
+            Prepared { clients: None, application_protocols: vec![protocol.into()], ..usual };
+        Handshake::new(|refusal| open.configure(refusal))
     }
 
     /// Checks that the certificate is valid for the client's address, if the settings require that.
@@ -124,6 +162,7 @@ impl Acceptor {
 }
 
 /// The contents of the files, parsed for handshakes.
+#[derive(Clone)]
 struct Prepared {
     provider: Arc<CryptoProvider>,
     protocol: Protocol,
@@ -134,7 +173,11 @@ struct Prepared {
 }
 
 impl Prepared {
-    fn read(settings: &Settings, application_protocols: &[Vec<u8>]) -> Result<Self, Error> {
+    fn read(
+        settings: &Settings,
+        application_protocols: &[Vec<u8>],
+        revocations: &Revocations,
+    ) -> Result<Self, Error> {
         let provider = settings.protocol.provider();
         let own = settings.own.as_ref().ok_or(Error::NoCertificate)?;
         let own = read::identity(own, &provider)?;
@@ -143,7 +186,9 @@ impl Prepared {
             read::identity(pair, &provider)?;
         }
         let algorithms = provider.signature_verification_algorithms;
-        let rules = || Rules::read(settings, algorithms).map(Arc::new);
+        let rules = || {
+            Rules::read(settings, algorithms).map(|it| Arc::new(it.with_revocations(revocations)))
+        };
         let prepared = Self {
             clients: settings.wants_certificates().then(rules).transpose()?,
             provider,

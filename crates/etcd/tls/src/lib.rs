@@ -52,6 +52,7 @@ mod protocol;
 mod proxy;
 mod read;
 mod reloading;
+mod revocations;
 mod secured;
 #[cfg(feature = "self-made")]
 mod self_made;
@@ -69,9 +70,11 @@ pub use self::error::{Error, innermost};
 pub use self::expiry::Expiry;
 pub use self::names::Names;
 pub use self::protocol::{BadProtocol, Protocol};
+pub use self::revocations::{Revocable, Revocations};
 pub use self::secured::Secured;
 #[cfg(feature = "self-made")]
 pub use self::self_made::self_made;
 pub use self::settings::{Allowed, BadSettings, Pair, Settings};
 pub use self::verify::{Handshake, Refused};
 pub use self::words::in_words;
+pub use self::x509::has_valid_lengths;

@@ -12,7 +12,7 @@ use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 
-use crate::x509::{Authorities, Certificate, Reader, SEQUENCE, significant};
+use crate::x509::{Authorities, Certificate, Reader, SEQUENCE, has_valid_lengths, significant};
 use crate::{Error, Names, Pair};
 
 /// The beginning of each PEM block.
@@ -141,8 +141,7 @@ pub(crate) fn revoked_in(file: &Path, bytes: Vec<u8>) -> Result<BTreeSet<Vec<u8>
              configuration has crl_extensions)",
         ));
     }
-    // The library allocates the length that an element claims, before it reads the element.
-    if !Reader::new(&der).has_valid_lengths() {
+    if !has_valid_lengths(&der) {
         return Err(Error::content(file, "x509: malformed crl: it is not valid DER"));
     }
     let list = CertificateList::from_der(&der)

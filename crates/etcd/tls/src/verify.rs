@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
+use crate::revocations::{Revocations, hex};
 use crate::x509::{self, Authorities, Certificate, Problem, Usage, Version};
 use crate::{Allowed, Error, Names, Settings, read};
 
@@ -91,6 +92,7 @@ pub(crate) struct Rules {
     allowed: Allowed,
     /// Serial numbers. Like etcd, this crate does not compare the issuer.
     revoked: BTreeSet<Vec<u8>>,
+    revocations: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -118,8 +120,13 @@ impl Rules {
             authorities,
             allowed: settings.allowed.clone(),
             revoked: revoked.unwrap_or_default(),
+            revocations: Revocations::default(),
             algorithms,
         })
+    }
+
+    pub(crate) fn with_revocations(self, revocations: &Revocations) -> Self {
+        Self { revocations: revocations.clone(), ..self }
     }
 
     fn check(
@@ -154,10 +161,9 @@ impl Rules {
         // Like etcd, this checks every certificate that the other side sent, even if the chain does
         // not need it.
         let mut serials = [&certificate].into_iter().chain(&others).map(Certificate::serial);
-        match serials.find(|serial| self.revoked.contains(*serial)) {
+        match serials.find(|it| self.revoked.contains(*it) || self.revocations.contains(&hex(it))) {
             Some(serial) => {
-                let serial: String = serial.iter().map(|byte| format!("{byte:02x}")).collect();
-                let why = format!("transport: certificate serial {serial} revoked");
+                let why = format!("transport: certificate serial {} revoked", hex(serial));
                 Err(refuse(Fault::Revoked, why))
             }
             None => Ok(()),

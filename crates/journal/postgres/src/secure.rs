@@ -102,6 +102,7 @@ fn is_valid_for(names: &Names, host: &str) -> bool {
 /// The hash of a certificate by the function of its signature (RFC 5929, section 4.1). Returns
 /// `None` for other signatures than those of RSA and ECDSA with SHA-2.
 fn end_point(der: &[u8]) -> Option<Vec<u8>> {
+    tls::has_valid_lengths(der).then_some(())?;
     let signature = Certificate::from_der(der).ok()?.signature_algorithm.oid.to_string();
     let algorithm = match signature.as_str() {
         "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" => &SHA256,

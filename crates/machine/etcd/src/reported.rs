@@ -11,6 +11,7 @@ pub(crate) struct ClusterFacts {
     alarms: Arc<Alarms>,
     versions: (Option<Version>, Option<Version>, Level),
     open_version: Option<Version>,
+    registry_version: u64,
     /// The revision of users and roles, and whether they are enabled. Only in an open cluster.
     accounts: Option<(u64, bool)>,
     is_out_of_service: bool,
@@ -21,8 +22,16 @@ impl ClusterFacts {
         let (members, alarms) = (Arc::clone(&state.members), Arc::clone(&state.alarms));
         let versions = (state.cluster_version, state.downgrade, state.level);
         let (accounts, is_out_of_service) = (accounts(state), state.out_of_service().is_some());
-        let open_version = state.open_version();
-        Self { members, alarms, versions, open_version, accounts, is_out_of_service }
+        let (open_version, registry_version) = (state.open_version(), state.registry().version);
+        Self {
+            members,
+            alarms,
+            versions,
+            open_version,
+            registry_version,
+            accounts,
+            is_out_of_service,
+        }
     }
 
     /// Whether a later state has other facts. States share what has not changed.
@@ -31,6 +40,7 @@ impl ClusterFacts {
             || !Arc::ptr_eq(&self.alarms, &state.alarms)
             || self.versions != (state.cluster_version, state.downgrade, state.level)
             || self.open_version != state.open_version()
+            || self.registry_version != state.registry().version
             || self.accounts != accounts(state)
             || self.is_out_of_service != state.out_of_service().is_some()
     }

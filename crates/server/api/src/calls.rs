@@ -6,8 +6,8 @@ use futures_util::StreamExt;
 use lifecycle::{Need, Obstacle};
 use prost::Message;
 use proto::{
-    Method, etcdserverpb as pb, health, inspectpb, limitspb, migratepb, repairpb, spliced,
-    upgradepb, v3electionpb, v3lockpb,
+    Method, autopilotpb, etcdserverpb as pb, health, inspectpb, limitspb, migratepb, repairpb,
+    spliced, upgradepb, v3electionpb, v3lockpb,
 };
 use services::{
     Caller, Messages, Services, SplicedRange, WatchPiece, async_trait, joined, recoded,
@@ -57,8 +57,8 @@ pub(crate) struct Table {
     pub(crate) inspect: Inspect,
     pub(crate) kv: Kv,
     pub(crate) lease: Lease,
-    /// The locks and elections that the program has added.
-    pub(crate) locks: Services,
+    /// The locks, the elections and the autopilot that the program has added.
+    pub(crate) added: Services,
     pub(crate) maintenance: Maintenance,
     pub(crate) repair: Repair,
     pub(crate) snapshots: Snapshots,
@@ -389,22 +389,22 @@ calls! {
     };
 
     Election {
-        ElectionCampaign voter Keys locks.election.campaign needs write:
+        ElectionCampaign voter Keys added.election.campaign needs write:
             campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
-        ElectionProclaim voter Keys locks.election.proclaim needs write:
+        ElectionProclaim voter Keys added.election.proclaim needs write:
             proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
-        ElectionLeader voter Keys locks.election.leader needs read:
+        ElectionLeader voter Keys added.election.leader needs read:
             leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
-        ElectionObserve voter Keys locks.election.observe:
+        ElectionObserve voter Keys added.election.observe:
             observe(v3electionpb::LeaderRequest) -> Messages<v3electionpb::LeaderResponse>;
-        ElectionResign voter Keys locks.election.resign needs write:
+        ElectionResign voter Keys added.election.resign needs write:
             resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
     };
 
     Lock {
-        LockLock voter Keys locks.lock.lock needs write:
+        LockLock voter Keys added.lock.lock needs write:
             lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
-        LockUnlock voter Keys locks.lock.unlock needs write:
+        LockUnlock voter Keys added.lock.unlock needs write:
             unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
     };
 
@@ -438,6 +438,24 @@ macro_rules! own_calls {
 }
 
 own_calls! {
+    Autopilot {
+        any Root added.autopilot: autopilot_status(autopilotpb::StatusRequest)
+            -> autopilotpb::StatusResponse;
+        any Root added.autopilot: autopilot_configure(autopilotpb::ConfigureRequest)
+            -> autopilotpb::Done;
+        any Root added.autopilot: member_drain(autopilotpb::DrainRequest) -> autopilotpb::Done;
+        any Root added.autopilot: events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
+        any Root added.autopilot: token_create(autopilotpb::TokenCreateRequest)
+            -> autopilotpb::TokenCreateResponse;
+        any Root added.autopilot: token_revoke(autopilotpb::RevokeRequest)
+            -> autopilotpb::RevokeResponse;
+        any Root added.autopilot: cert_issue(autopilotpb::CertIssueRequest)
+            -> autopilotpb::CertIssueResponse;
+        any Root added.autopilot: cert_revoke(autopilotpb::RevokeRequest)
+            -> autopilotpb::RevokeResponse;
+        any Root added.autopilot: backup_facts(autopilotpb::BackupFactsRequest)
+            -> autopilotpb::BackupFactsResponse;
+    }
     Limits {
         voter Root actions.limits: limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
         voter Root actions.limits:

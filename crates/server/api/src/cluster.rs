@@ -54,7 +54,10 @@ impl Cluster {
         request: MemberRemoveRequest,
     ) -> Result<MemberRemoveResponse, Status> {
         let id = NodeId(request.id);
-        let members = self.change(MemberChange::Remove { id }).await?;
+        let members = match self.forbid_return(id).await? {
+            Some(members) if members.removed.contains(&id) => members,
+            _ => self.change(MemberChange::Remove { id }).await?,
+        };
         let header = Some(self.shared.header_without_revision());
         Ok(MemberRemoveResponse { header, members: listed(&members) })
     }
@@ -94,6 +97,19 @@ impl Cluster {
         let members = promoted.map_err(error::of_host)?;
         let header = Some(self.shared.header_without_revision());
         Ok(MemberPromoteResponse { header, members: listed(&members) })
+    }
+
+    /// Keeps out a member that the autopilot has replaced. Returns the members if it is such a one.
+    async fn forbid_return(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
+        let handle = &self.shared.handle;
+        if !handle.peek(|state| state.registry().replaced.contains(&id.0)) {
+            return Ok(None);
+        }
+        let changed = handle.change_registry(|registry, members| {
+            registry.replaced.retain(|replaced| *replaced != id.0);
+            Ok(Some(Arc::clone(members)))
+        });
+        changed.await.map_err(error::of_host)?
     }
 
     /// Refuses URLs that the members' transport cannot connect to. Such a member would count

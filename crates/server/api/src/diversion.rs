@@ -151,7 +151,7 @@ impl Diversion {
             let (attempt, mut fitness) = (Attempt::of_stream(method, &caller), this.watch());
             let must_end = |fitness: &Fitness| match caller.failover {
                 Failover::Unknown => *fitness == Fitness::Full,
-                _ => !fitness.is_current(),
+                _ => !fitness.keeps_streams(),
             };
             loop {
                 fitness.wait_for(must_end).await.map(drop).expect("this future holds the sender");

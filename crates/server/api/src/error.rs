@@ -251,7 +251,7 @@ pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
 /// A request that is refused because too many wait gets the status [`busy`]. etcd lets such
 /// requests wait, and its clients retry after the code `Unavailable`. After [`too_many_requests`],
 /// Go's client would end all its watches, and would not retry a read.
-pub(crate) fn of_host(error: host::Error) -> Status {
+pub fn of_host(error: host::Error) -> Status {
     match error {
         host::Error::BadTransferee => bad_leader_transferee(),
         host::Error::LeaderChanged => leader_changed(),

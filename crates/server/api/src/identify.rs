@@ -90,6 +90,7 @@ impl Shared {
 
     async fn identify_user(&self, caller: &Caller) -> Result<Identity, Status> {
         let user = match (&caller.token, &self.logins.tokens) {
+            _ if self.acts_as_root => auth::ROOT.into(),
             (Some(token), AuthToken::Simple) => {
                 self.reach(token).await?;
                 self.user_of(token).await?

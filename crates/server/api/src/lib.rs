@@ -73,6 +73,7 @@ mod watch;
 mod write_answers;
 
 pub use calls::{Permission, needed};
+pub use error::of_host as status_of;
 pub use logins::Logins;
 pub use member::Api;
 pub use metrics_page::{Feature, ProgramInfo};

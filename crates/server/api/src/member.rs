@@ -5,11 +5,12 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::HeaderMap;
 use host::Handle;
+use lifecycle::Fitness;
 use metrics::Page;
 use port::Hooks;
 use proto::Method;
 use serde_json::Value;
-use services::{Caller, Connection, Services};
+use services::{Autopilot, Caller, Connection, Services};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -43,7 +44,7 @@ pub struct Api {
     pages: Pages,
     renewable: Renewable,
     downloads: Arc<Semaphore>,
-    locks: Services,
+    added: Services,
 }
 
 impl Api {
@@ -57,9 +58,9 @@ impl Api {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let shared = Shared::new(handle, options, logins, stopping);
-        let (facts, more_metrics, renewable, locks) = Default::default();
+        let (facts, more_metrics, renewable, added) = Default::default();
         let pages = Pages { shared, hides_tenants: false, wait: None, facts, more_metrics };
-        Self { pages, renewable, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)), locks }
+        Self { pages, renewable, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)), added }
     }
 
     /// The same API, whose metrics show these facts.
@@ -98,7 +99,13 @@ impl Api {
         let (Shared { handle, diversion, .. }, mut task) =
             (self.pages.shared.clone(), JoinSet::new());
         let shown = Arc::clone(&diversion);
-        task.spawn(async move { handle.probe(|fitness| diversion.set(fitness)).await });
+        task.spawn(async move {
+            let own = handle.identity().node.0;
+            let is_drained = || handle.peek(|state| state.registry().drained.contains(&own));
+            let report =
+                |fitness| diversion.set(if is_drained() { Fitness::Drained } else { fitness });
+            handle.probe(report).await;
+        });
         self.pages.shared.probing = Some(Arc::new(task));
         self.with_metrics(move |page| shown.show(page))
     }
@@ -114,8 +121,24 @@ impl Api {
     /// Without this, their calls are not supported.
     #[must_use]
     pub fn with_locks(mut self, over: impl FnOnce(Services) -> Services) -> Self {
-        self.locks = over(self.table(Origin::Locks));
+        let Services { election, lock, .. } = over(self.table(Origin::Locks));
+        (self.added.election, self.added.lock) = (election, lock);
         self
+    }
+
+    /// The same API with the calls of the autopilot. They need the role `root`.
+    #[must_use]
+    pub fn with_autopilot(mut self, autopilot: Arc<dyn Autopilot>) -> Self {
+        self.added.autopilot = autopilot;
+        self
+    }
+
+    /// The services for the member's own work. Each call is made as the user `root`.
+    #[must_use]
+    pub fn services_as_root(&self) -> Services {
+        let mut own = self.clone();
+        own.pages.shared.acts_as_root = true;
+        own.services()
     }
 
     /// The member as an implementation of the contract. It checks each call and its permission.
@@ -169,7 +192,7 @@ impl Api {
             shared.diversion = Arc::default();
         }
         let shared = || shared.clone();
-        Services::all_of(Arc::new(Table {
+        Services::with_autopilot_of(Arc::new(Table {
             origin,
             shared: shared(),
             actions: Actions {
@@ -182,7 +205,7 @@ impl Api {
             inspect: Inspect { shared: shared() },
             kv: Kv { shared: shared() },
             lease: Lease { shared: shared(), renewable: self.renewable.clone() },
-            locks: self.locks.clone(),
+            added: self.added.clone(),
             maintenance: Maintenance { shared: shared() },
             repair: Repair { shared: shared() },
             snapshots: Snapshots { shared: shared(), downloads: Arc::clone(&self.downloads) },

@@ -65,6 +65,8 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     /// Whether this member answers all calls while it is a learner.
     pub(crate) learner_serves: bool,
+    /// Whether all calls are those of the member itself.
+    pub(crate) acts_as_root: bool,
     pub(crate) ends: Ends,
     pub(crate) diversion: Arc<Diversion>,
     /// The task that sets the fitness in `diversion`, if clients are diverted.
@@ -95,6 +97,7 @@ impl Shared {
             handle,
             options,
             learner_serves: false,
+            acts_as_root: false,
             logins: Arc::new(logins),
             diversion: Arc::default(),
             probing: None,

@@ -1,7 +1,7 @@
-//! The URLs that a journal's member advertises. Such members often start from one template, which
-//! cannot know their addresses.
+//! The URLs that a member with a journal or the autopilot advertises. Such members often start from
+//! one template, which cannot know their addresses.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use urls::{Url, Urls};
 
@@ -21,16 +21,55 @@ pub(crate) fn reachable(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) -> Opti
     Some(listening.iter().map(reachable).collect::<Option<Vec<_>>>()?.join(","))
 }
 
+/// Like [`reachable`], with the host by which these founders would know this machine: the address
+/// that it has, or its own name in their domain.
+pub(crate) fn beside(listening: &Urls, founders: &Urls, name: &str) -> Option<String> {
+    let Err(_) = founders.iter().next()?.host().parse::<IpAddr>() else {
+        let addresses = || founders.iter().filter_map(|url| url.host().parse().ok());
+        return reachable(listening, || {
+            addresses().filter(|it| UdpSocket::bind((*it, 0)).is_ok()).collect()
+        });
+    };
+    let name = name.split('.').next()?;
+    let is_own = |url: &&Url| url.host().split('.').next() == Some(name);
+    let model = founders.iter().find(is_own).or(founders.iter().next())?.host();
+    let domain = model.find('.').map_or("", |dot| &model[dot..]);
+    let named = |url: &Url| match url.host().parse::<IpAddr>() {
+        Ok(any) if any.is_unspecified() => {
+            format!("{}://{name}{domain}:{}", url.scheme(), url.port())
+        }
+        _ => url.to_string(),
+    };
+    Some(listening.iter().map(named).collect::<Vec<_>>().join(","))
+}
+
+/// This machine's host name.
+#[must_use]
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// The addresses of this machine's host name. Runtimes of containers list them in `/etc/hosts`.
 pub(crate) fn own_addresses() -> Vec<IpAddr> {
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     // A name that cannot be resolved has no addresses.
-    (name, 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()).collect()
+    (host_name(), 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{IpAddr, Urls, reachable};
+    use super::{IpAddr, Urls, beside, reachable};
+
+    #[test]
+    fn a_member_is_named_like_its_founders() {
+        let urls = |text| Urls::parse_list(text).unwrap();
+        for (founders, name, expected) in [
+            ("http://a:1,http://b:1", "c", "http://c:2"),
+            ("http://a.east:1,http://b.west:1", "b.local", "http://b.west:2"),
+            ("http://pod-0.set.svc:1", "pod-4", "http://pod-4.set.svc:2"),
+        ] {
+            assert_eq!(beside(&urls("http://0.0.0.0:2"), &urls(founders), name).unwrap(), expected);
+        }
+    }
 
     #[test]
     fn a_listener_on_all_addresses_is_advertised_with_one_that_others_can_reach() {

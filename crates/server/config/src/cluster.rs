@@ -10,6 +10,7 @@ use srv::Domain;
 use upkeep::Checks;
 use urls::Urls;
 
+use crate::autopilot::AutopilotConfig;
 use crate::resources::{default_memory, memory_limit};
 use crate::table::NAME_DEFAULT;
 use crate::value::Value;
@@ -28,6 +29,8 @@ pub struct ClusterConfig {
     pub auto_promote_learners: bool,
     /// `--auto-repair`
     pub auto_repair: bool,
+    /// The flags with which the cluster looks after itself.
+    pub autopilot: AutopilotConfig,
     /// `--divert-clients`
     pub divert_clients: bool,
     /// `--enable-console`
@@ -85,6 +88,7 @@ impl ClusterConfig {
             allow_outdated_etcd: settings.bool("unsafe-allow-outdated-etcd"),
             auto_promote_learners: settings.bool("auto-promote-learners"),
             auto_repair: settings.bool("auto-repair"),
+            autopilot: AutopilotConfig::from_settings(settings)?,
             divert_clients: settings.bool("divert-clients"),
             enable_console: settings.bool("enable-console"),
             enable_v2: settings.bool("enable-v2"),
@@ -105,6 +109,12 @@ impl ClusterConfig {
             upkeep_slowdown: u32::try_from(settings.uint("upkeep-slowdown")).unwrap_or(u32::MAX),
             discovery_insecure_transport: settings.bool("discovery-insecure-transport"),
         })
+    }
+
+    /// Whether the member answers all calls while it is a learner.
+    #[must_use]
+    pub fn serves_as_learner(&self) -> bool {
+        self.learner_serves || self.autopilot.is_on
     }
 
     /// A new memory budget.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use crate::secrets::{HIDDEN, SECRETS, without_login};
 
-use crate::advertise::{own_addresses, reachable};
+use crate::advertise::{beside, host_name, own_addresses, reachable};
 use crate::file::ConfigFile;
 use crate::former::FormerFlag;
 use crate::gates::Gates;
@@ -360,10 +360,21 @@ impl Settings {
         Ok(())
     }
 
-    /// Lets a journal's member advertise the URLs on which it listens, unless it is given others.
+    /// Lets a member with a journal or the autopilot advertise the URLs on which it listens, unless
+    /// it is given others. The autopilot also has other defaults.
+    ///
     /// The host `0.0.0.0` becomes an address of this machine, because members need different URLs.
     fn advertise_listeners(&mut self) -> Result<(), Misuse> {
-        if self.text("journal").is_empty() {
+        if self.bool("autopilot") {
+            for (name, value) in
+                [("auto-repair", "true"), ("max-learners", "64"), ("name", &host_name())]
+            {
+                if !self.is_given(name) {
+                    let flag = find(name).expect("the table has these flags");
+                    self.set(flag, value, self.given["autopilot"]).map_err(Misuse::Refused)?;
+                }
+            }
+        } else if self.text("journal").is_empty() {
             return Ok(());
         }
         for (listen, advertise) in [
@@ -372,7 +383,9 @@ impl Settings {
         ] {
             let source = if self.is_given(advertise) { advertise } else { listen };
             let Some(origin) = self.given.get(source).copied() else { continue };
-            let urls = reachable(&self.urls(source), own_addresses).ok_or_else(|| {
+            let (listening, founders) = (self.urls(source), self.urls_if_any("autopilot-founders"));
+            let urls = founders.and_then(|founders| beside(&listening, &founders, &host_name()));
+            let urls = urls.or_else(|| reachable(&listening, own_addresses)).ok_or_else(|| {
                 Misuse::Refused(format!(
                     "--{advertise} must name an address, because the host name of this machine has \
                      none that others can reach"

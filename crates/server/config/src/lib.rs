@@ -23,6 +23,7 @@
 
 mod advertise;
 mod advice;
+mod autopilot;
 pub mod build_info;
 mod cluster;
 mod compaction;
@@ -50,6 +51,8 @@ mod value;
 mod yaml;
 
 pub use self::config::{ClusterState, Config, LeaseCheckpoints};
+pub use advertise::host_name;
+pub use autopilot::{AutopilotConfig, BackupConfig};
 pub use cluster::{ClusterConfig, JournalConfig, listing};
 pub use compaction::{AutoCompaction, CompactionSteps};
 pub use diagnostics::{DiagnosticsConfig, TracingConfig};

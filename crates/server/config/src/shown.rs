@@ -67,7 +67,7 @@ impl Config {
             ("auto-compaction-retention", retention),
             ("election-timeout", self.election_timeout.as_millis().to_string()),
             ("heartbeat-interval", self.heartbeat.as_millis().to_string()),
-            ("learner-serves", self.cluster.learner_serves.to_string()),
+            ("learner-serves", self.cluster.serves_as_learner().to_string()),
             ("max-learners", self.learners_max.to_string()),
             ("max-request-bytes", self.request_bytes_max.to_string()),
             ("max-txn-ops", self.txn_ops_max.to_string()),

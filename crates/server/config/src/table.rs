@@ -43,12 +43,13 @@ pub(crate) enum Group {
     Parts,
     Journal,
     Upkeep,
+    Autopilot,
     Command,
 }
 
 impl Group {
     /// All groups, in the order of the help.
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::Command,
         Self::Member,
         Self::Clustering,
@@ -62,6 +63,7 @@ impl Group {
         Self::Parts,
         Self::Journal,
         Self::Upkeep,
+        Self::Autopilot,
     ];
 
     pub(crate) fn title(self) -> &'static str {
@@ -78,6 +80,7 @@ impl Group {
             Self::Parts => "Parts (etcdd's own)",
             Self::Journal => "Journal (etcdd's own)",
             Self::Upkeep => "Upkeep (etcdd's own)",
+            Self::Autopilot => "Autopilot and backups (etcdd's own)",
             Self::Command => "Command",
         }
     }
@@ -113,7 +116,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 131] = [
+pub(crate) static FLAGS: [Flag; 144] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -159,6 +162,41 @@ pub(crate) static FLAGS: [Flag; 131] = [
         "make self-signed certificate for the client listener",
     ),
     ours(
+        "autopilot",
+        SettingType::Bool,
+        "false",
+        Group::Autopilot,
+        "found, join or repair as needed, and keep the wanted number of voters",
+    ),
+    ours(
+        "autopilot-founders",
+        SettingType::Urls,
+        "",
+        Group::Autopilot,
+        "peer URLs of the members that found a cluster if all of them are empty",
+    ),
+    ours(
+        "autopilot-peers",
+        SettingType::Urls,
+        "",
+        Group::Autopilot,
+        "further peer URLs at which to look for the cluster; a name stands for all its addresses",
+    ),
+    ours(
+        "autopilot-replace-after",
+        SettingType::Duration,
+        "1h0m0s",
+        Group::Autopilot,
+        "how long a voter may be silent before a replica takes its place",
+    ),
+    ours(
+        "autopilot-restore",
+        SettingType::Bool,
+        "false",
+        Group::Autopilot,
+        "if all founders are empty, restore the newest backup instead of waiting",
+    ),
+    ours(
         "backend",
         SettingType::Text,
         "",
@@ -188,6 +226,41 @@ pub(crate) static FLAGS: [Flag; 131] = [
         "there is no bbolt database",
     ),
     ours(
+        "backup-encrypt-to",
+        SettingType::Text,
+        "",
+        Group::Autopilot,
+        "age recipients to which backups are encrypted, separated by commas",
+    ),
+    ours(
+        "backup-identity-file",
+        SettingType::Text,
+        "",
+        Group::Autopilot,
+        "file with the age key for --autopilot-restore; it is read only for a restore",
+    ),
+    ours(
+        "backup-interval",
+        SettingType::Duration,
+        "5m0s",
+        Group::Autopilot,
+        "time between two backups",
+    ),
+    ours(
+        "backup-keep-for",
+        SettingType::Duration,
+        "168h0m0s",
+        Group::Autopilot,
+        "period whose backups are kept",
+    ),
+    ours(
+        "backup-target",
+        SettingType::Text,
+        "",
+        Group::Autopilot,
+        "directory or s3://bucket/prefix for backups; all members must share it",
+    ),
+    ours(
         "bcrypt-cost",
         SettingType::Uint,
         "10",
@@ -202,6 +275,13 @@ pub(crate) static FLAGS: [Flag; 131] = [
         "defragment at the start if this much disk space can be freed; 0 off",
     ),
     ours("cert-file", SettingType::Text, "", Group::Security, "client listener certificate"),
+    ours(
+        "certificate-life",
+        SettingType::Duration,
+        "2160h0m0s",
+        Group::Autopilot,
+        "life of the certificates that this member signs for machines",
+    ),
     ours(
         "cipher-suites",
         SettingType::Text,
@@ -601,6 +681,13 @@ pub(crate) static FLAGS: [Flag; 131] = [
     ),
     ours("key-file", SettingType::Text, "", Group::Security, "client listener key"),
     ours(
+        "leader-priority",
+        SettingType::Int,
+        "0",
+        Group::Autopilot,
+        "the healthy voter with the highest value leads",
+    ),
+    ours(
         "learner-serves",
         SettingType::Bool,
         "false",
@@ -659,6 +746,13 @@ pub(crate) static FLAGS: [Flag; 131] = [
         "rotation settings as JSON: maxsize MB, maxage days, maxbackups, localtime, compress",
     ),
     ours("logger", SettingType::Text, "zap", Group::Logging, "only zap"),
+    ours(
+        "machine-dir",
+        SettingType::Text,
+        "",
+        Group::Autopilot,
+        "directory that `etcdd init` or `etcdd join` has written; its certificates are renewed",
+    ),
     ours(
         "max-concurrent-streams",
         SettingType::Uint32,

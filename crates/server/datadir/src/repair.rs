@@ -12,7 +12,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use lifecycle::RepairNote;
+use lifecycle::{Aside, RepairNote};
 
 use crate::directory::{refused, sync_directory};
 use crate::target::make;
@@ -101,9 +101,36 @@ impl DataDir {
         removed(&copy, fs::remove_dir_all(&copy))
     }
 
+    /// Renames the member's files, so that the directory is empty for a start. They replace the
+    /// files that were set aside for the same reason before. Returns their path.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn set_aside(&self, why: Aside) -> Result<PathBuf, Error> {
+        // The log goes first, because the next start completes this for an engine without a log.
+        let log = Some(&self.log).filter(|log| !log.starts_with(&self.member) && log.exists());
+        for path in log.into_iter().chain([&self.member]) {
+            let target = aside(path, why);
+            removed(&target, fs::remove_dir_all(&target))?;
+            fs::rename(path, &target)
+                .and_then(|()| home::sync_ancestors(&target))
+                .map_err(|error| refused("cannot move", path, &error))?;
+        }
+        Ok(aside(&self.member, why))
+    }
+
+    /// Whether the directory has the files of a member that was replaced.
+    #[must_use]
+    pub fn has_former_data(&self) -> bool {
+        aside(&self.member, Aside::Replaced).exists()
+    }
+
     /// The gravest note that a start has left, and its text.
     pub(crate) fn note(&self) -> Result<Option<(RepairNote, String)>, Error> {
-        for note in [RepairNote::Outdated, RepairNote::LeftOpen, RepairNote::Damaged] {
+        for note in
+            [RepairNote::Outdated, RepairNote::LeftOpen, RepairNote::Damaged, RepairNote::Removed]
+        {
             if let Some(why) = read_note(&self.path_of(note))? {
                 return Ok(Some((note, why)));
             }
@@ -149,6 +176,7 @@ impl DataDir {
             RepairNote::Damaged => "damaged",
             RepairNote::LeftOpen => "left-open",
             RepairNote::Outdated => "outdated",
+            RepairNote::Removed => "removed",
         })
     }
 
@@ -159,6 +187,13 @@ impl DataDir {
     fn repair(&self) -> PathBuf {
         self.member.join("repair")
     }
+}
+
+fn aside(path: &Path, why: Aside) -> PathBuf {
+    path.with_added_extension(match why {
+        Aside::Replaced => "replaced",
+        Aside::Unused => "unused",
+    })
 }
 
 fn read_note(note: &Path) -> Result<Option<String>, Error> {

@@ -1,5 +1,7 @@
 //! The interface of a running member, for the code that serves clients.
 
+mod autopilot;
+
 use std::sync::Arc;
 
 use budget::Memory;
@@ -16,7 +18,7 @@ use state::{
 };
 use tokio::sync::watch;
 use units::{LeaseId, NodeId, Revision};
-use upkeep::{Event, Introduction, RepairError, UpgradeAction, is_published};
+use upkeep::{Event, Incident, Introduction, RepairError, UpgradeAction, is_published};
 
 use crate::compat::{Ending, Unrepaired};
 use crate::config::Config;
@@ -27,6 +29,9 @@ use crate::monitoring::Metrics;
 use crate::requests::probes::Probes;
 use crate::requests::{LeaseKeys, Proposer, WatchStream};
 use crate::running::Running;
+
+/// The reason of the events that calls cause.
+const REQUESTED: &str = "an operator requested it";
 
 /// A running member. All clones refer to the same member. It runs until it is
 /// [stopped](Self::stop), fails, or the last clone is dropped. Dropping the last clone has the
@@ -212,7 +217,15 @@ impl Handle {
     ///
     /// When the request is refused, or when its outcome is unknown.
     pub async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
-        self.0.members.change(change).await
+        let incident = match change {
+            MemberChange::Add(_) => Some(Incident::Added(change.id())),
+            MemberChange::Promote { id } => Some(Incident::Promoted(id)),
+            MemberChange::Remove { id } => Some(Incident::Removed(id)),
+            MemberChange::Update { .. } => None,
+        };
+        let members = self.0.members.change(change).await?;
+        incident.inspect(|incident| self.note(incident, REQUESTED));
+        Ok(members)
     }
 
     /// Makes a learner a voter, like [`change`](Self::change). A leader that runs etcd is sent the
@@ -226,7 +239,11 @@ impl Handle {
         id: NodeId,
         token: Option<&str>,
     ) -> Result<Arc<Members>, Error> {
-        self.0.members.promote(id, token).await
+        self.0
+            .members
+            .promote(id, token)
+            .await
+            .inspect(|_| self.note(&Incident::Promoted(id), REQUESTED))
     }
 
     /// Makes a learner a voter, without asking another member.
@@ -413,7 +430,11 @@ impl Handle {
         if !self.0.latest.leads() {
             return Err(Error::NotLeader);
         }
-        self.0.handover.transfer(to).await
+        self.0
+            .handover
+            .transfer(to)
+            .await
+            .inspect(|()| self.note(&Incident::Elected(to), REQUESTED))
     }
 
     /// Returns the space of dropped history to the file system, and waits until that is done.

@@ -1,5 +1,6 @@
 //! What a member knows at the moment: its leader and its applied state.
 
+mod events;
 mod history;
 mod journal_health;
 
@@ -18,6 +19,7 @@ use tracing::info;
 use units::{NodeId, Term};
 use upkeep::question::ProbeReport;
 
+use self::events::Events;
 use self::history::History;
 pub(crate) use self::journal_health::{JournalAccess, JournalHealth};
 use crate::policy::{ClusterPolicy, ConsensusPolicy};
@@ -62,6 +64,9 @@ pub(crate) struct Latest {
     /// Whether that state is out of service. Each call reads this.
     is_out_of_service: AtomicBool,
     history: Mutex<History>,
+    pub(crate) events: Events,
+    /// Changes with the members and with the registry.
+    pub(crate) cluster_changed: watch::Sender<()>,
     pub(crate) probe: Mutex<ProbeState>,
     /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
     pub(crate) v2_changed: Notify,
@@ -90,6 +95,8 @@ impl Latest {
             published,
             is_out_of_service,
             history: Mutex::new(history),
+            events: Events::default(),
+            cluster_changed: watch::Sender::default(),
             probe: Mutex::default(),
             v2_changed: Notify::new(),
             journal,
@@ -125,14 +132,20 @@ impl Latest {
     }
 
     pub(crate) fn publish(&self, published: Arc<Published>) {
-        let (v2, conf_state) = (published.v2_summary(), Arc::clone(&published.conf_state));
         self.is_out_of_service.store(published.out_of_service().is_some(), Ordering::Release);
-        let former = self.published.send_replace(published);
-        if former.v2_summary() != v2 {
+        let former = self.published.send_replace(Arc::clone(&published));
+        if former.v2_summary() != published.v2_summary() {
             self.v2_changed.notify_one();
         }
-        if former.conf_state.learners != conf_state.learners {
-            self.history.lock().set_learners(Instant::now(), &conf_state.learners);
+        if !Arc::ptr_eq(&former.alarms, &published.alarms) {
+            self.events.alarms_changed(&former.alarms, &published.alarms);
+        }
+        if !Arc::ptr_eq(&former.members, &published.members)
+            || !Arc::ptr_eq(former.registry(), published.registry())
+        {
+            self.history.lock().set_learners(Instant::now(), &published.conf_state.learners);
+            self.events.members_changed(&former.members, &published.members);
+            self.cluster_changed.send_replace(());
         }
     }
 
@@ -181,7 +194,8 @@ impl Latest {
             if (term, leader) != (leadership.term, leadership.leader) {
                 log_change(node, leader, leadership);
                 leading.ready = false;
-                if leadership.leader.is_some() {
+                if let Some(elected) = leadership.leader {
+                    self.events.elected(node, elected);
                     let (now, is_other) = (Instant::now(), leader != leadership.leader);
                     // The first leader after a start is no change.
                     if is_other && leading.changes > 0 {

@@ -101,7 +101,7 @@ pub use requests::{LeaseKeys, WatchStream};
 pub use rescue::Rescue;
 pub use start::{MakeConsensus, Parts, bootstrap, start, start_journaled, start_with};
 pub use upkeep::{Checks, RepairError};
-pub use upkeep::{Introduction, UpgradeAction};
+pub use upkeep::{Incident, Introduction, SteeringConfig, UpgradeAction};
 
 // The names under which these items were released.
 pub use self::{

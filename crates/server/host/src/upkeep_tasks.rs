@@ -7,9 +7,9 @@ use hosting::Clock;
 use parking_lot::Mutex;
 use proto::etcdserverpb::HashKvResponse;
 use scheduler::Priority;
-use state::Refusal;
 use state::read::{HashKv, former_hash_kv, hash_kv};
 use state::{Fault, Published};
+use state::{MemberChange, Refusal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use units::{NodeId, Revision};
@@ -98,6 +98,7 @@ impl UpkeepTasks {
                     this.queues.upkeep.post(Event::Finished { id, result });
                 });
             }
+            Effect::Note(incident, reason) => self.latest.events.caused(&incident, &reason),
             Effect::RepairEnded { member, outcome } => {
                 for (_, operator) in self.repairs.lock().extract_if(.., |(id, _)| *id == member) {
                     // The operator may have stopped waiting.
@@ -131,6 +132,8 @@ impl UpkeepTasks {
                 let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
                 self.requests.propose(*command, urgency, proposer).await?;
             }
+            Task::Remove(_) if !self.latest.leads() => return Err(Error::NotLeader.into()),
+            Task::Remove(id) => drop(self.members.change(MemberChange::Remove { id }).await?),
             Task::Replay => {
                 let (stores, to) = (
                     Arc::clone(&self.stores),

@@ -155,7 +155,8 @@ impl Algorithm {
 
     /// Reads a public key: PKIX, the key of a certificate, or an RSA key in PKCS #1.
     fn public(self, der: &[u8]) -> Option<ParsedPublicKey> {
-        let certificate = Certificate::from_der(der);
+        let certificate =
+            Certificate::from_der(if tls::has_valid_lengths(der) { der } else { &[] });
         let certified =
             certificate.and_then(|read| read.tbs_certificate.subject_public_key_info.to_der());
         let der = certified.as_deref().unwrap_or(der);

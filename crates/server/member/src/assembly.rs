@@ -87,10 +87,20 @@ impl Assembly {
         Member::assemble(settled, routes).await.map_err(|end| end.error)
     }
 
+    /// Checks a configuration against the parts, without any access to files.
+    ///
+    /// # Errors
+    ///
+    /// When [`start`](Self::start) would refuse it.
+    pub fn check(self, config: &Config) -> Result<(), BadConfig> {
+        self.settle(config.clone()).map(drop)
+    }
+
     /// Chooses the parts, and adapts the configuration to them.
     pub(crate) fn settle(self, config: Config) -> Result<(Settled, Option<Routes>), BadConfig> {
         check_front_ends(&config)?;
         let (config, mut chosen) = self.parts.settle(config)?;
+        crate::piloting::check(&config, &chosen)?;
         if let Some(journal) = &config.cluster.journal {
             chosen.journal = Some(self.journals.connector(&journal.location)?);
         }
@@ -99,14 +109,16 @@ impl Assembly {
     }
 }
 
-/// Refuses a setting that asks for a front end that is not compiled in.
+/// Refuses a setting that asks for a front end, or other code, that is not compiled in.
 fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Result<(), BadConfig> {
     let lacks_gateway = http.enable_grpc_gateway && !cfg!(feature = "front-gateway");
     let lacks_profiles = diagnostics.profiles && !cfg!(feature = "profile");
     let lacks_call_log = diagnostics.call_log && !cfg!(feature = "front-debug");
     let lacks_v2 = cluster.enable_v2 && !cfg!(feature = "front-v2");
     let lacks_console = cluster.enable_console && !cfg!(feature = "front-console");
+    let lacks_backups = cluster.autopilot.backups.is_some() && !cfg!(feature = "backups");
     for (is_lacking, what, feature) in [
+        (lacks_backups, "--backup-target", "backups"),
         (lacks_gateway, "--enable-grpc-gateway: the JSON gateway", "front-gateway"),
         (lacks_profiles, "--enable-pprof: /debug/pprof/", "profile"),
         (lacks_call_log, "/debug/requests", "front-debug"),

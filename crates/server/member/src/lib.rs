@@ -32,6 +32,7 @@
 //! | `assembly`, `member`, `conversion` | what other programs use |
 //! | `start` | the effects of [`lifecycle::start`], which decides how a member starts |
 //! | `serving` | the servers, and the front ends that features choose |
+//! | `piloting` | joins the crate `autopilot` to a running member |
 //! | `plan` | makes the parts from the configuration |
 //! | `ask`, `security`, `failure` | questions to peers over HTTP; TLS; why a member ends |
 //! | `parts` | the available parts |
@@ -42,6 +43,7 @@ mod conversion;
 mod failure;
 mod member;
 mod parts;
+mod piloting;
 mod plan;
 mod program;
 mod security;
@@ -51,15 +53,16 @@ mod start;
 pub use self::member::Member;
 pub use assembly::Assembly;
 pub use config::{
-    AutoCompaction, BadConfig, ClusterConfig, ClusterState, CompactionSteps, Config,
-    DiagnosticsConfig, Error, HttpConfig, JournalConfig, LeaseCheckpoints, TracingConfig,
+    AutoCompaction, AutopilotConfig, BackupConfig, BadConfig, ClusterConfig, ClusterState,
+    CompactionSteps, Config, DiagnosticsConfig, Error, HttpConfig, JournalConfig, LeaseCheckpoints,
+    TracingConfig,
 };
 pub use conversion::Conversion;
 pub use datadir::{
     Choices, Converted, EnginePart, JournalConnector, JournalLocation, JournalPart, LogPart,
     LogSite, Progress, Step, raise_descriptors_max,
 };
-pub use host::{Handle, Unrepaired};
+pub use host::{Handle, Unrepaired, UpgradeAction};
 pub use listen::Keepalive;
 pub use parts::{
     Carrier, ConsensusPart, IncomingTunnels, OpeningTunnel, Parts, TransportOptions, TransportPart,

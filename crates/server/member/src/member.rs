@@ -2,10 +2,12 @@
 
 use std::sync::{Arc, OnceLock};
 
+use autopilot::certificates;
 use config::Error;
 use host::Handle;
-use lifecycle::{Lifecycle, Next, StopReason};
+use lifecycle::{Ending, Lifecycle, Next, StopReason};
 use parking_lot::Mutex;
+use pki::MachineDir;
 use services::Services;
 use tracing::{info, warn};
 
@@ -29,11 +31,24 @@ pub struct Member {
 impl Member {
     pub(crate) async fn assemble(settled: Settled, routes: Option<Routes>) -> Result<Self, End> {
         let (addresses, peers) = Addresses::bind(&settled.config).await?;
+        let settings = &settled.config.cluster.autopilot;
+        if let Some(directory) = settings.machine_dir.clone().map(MachineDir)
+            && let Err(error) =
+                certificates::renew_if_due(&directory, settings.certificate_life).await
+        {
+            warn!("error" = %error, "starting with certificates that are due for renewal");
+        }
         let plan = Arc::new(Plan::new(settled)?);
         let mut servers = addresses.serve(&plan, routes);
         // Boxed, because the future is large and its caller lives as long as the member.
-        let (mut running, lifecycle) = match Box::pin(start::run(&plan, peers, &mut servers)).await
-        {
+        let started = tokio::select! {
+            started = Box::pin(start::run(&plan, peers, &mut servers)) => started,
+            revoked = Box::pin(certificates::keep(&plan.config, None)) => {
+                warn!("{revoked}");
+                Err(End { error: Error::Ended(Ending::Removed), next: Next::Retire })
+            }
+        };
+        let (mut running, lifecycle) = match started {
             Ok(started) => started,
             Err(end) => {
                 servers.end().await;
@@ -41,6 +56,11 @@ impl Member {
             }
         };
         running.keep_etcd_out(&plan).await;
+        running.piloting.joined(
+            &running.handle,
+            &plan,
+            running.api.as_ref().expect("it has started"),
+        );
         log_lines::joined(&plan, &running.handle);
         servers.show(lifecycle.wait());
         log_lines::serving_clients(&plan.config);
@@ -66,8 +86,8 @@ impl Member {
     ///
     /// # Errors
     ///
-    /// When it failed. A journal's member also returns [`Removed`](host::Ending::Removed) as an
-    /// error, because it may only have expired. It can start again after [`stop`](Self::stop). Also
+    /// When it failed. With a journal or the autopilot, [`Removed`](host::Ending::Removed) is an
+    /// error too, because the member may return. It can start again after [`stop`](Self::stop). Also
     /// call `stop` after a [loss](host::Ending::is_journal_loss), so that the member's data is on
     /// its disk.
     pub async fn ended(&self) -> Result<(), Error> {
@@ -100,7 +120,7 @@ impl Member {
     ///
     /// When the member fails while it stops.
     pub async fn stop(self) -> Result<(), Error> {
-        let Self { plan, running, mut servers, .. } = self;
+        let Self { plan, mut running, mut servers, .. } = self;
         let config = &plan.config;
         let closing = |message: &str| {
             info!(
@@ -112,6 +132,7 @@ impl Member {
             );
         };
         closing("closing etcd server");
+        running.piloting.end().await;
         // Requests in progress need the member, so the clients' server ends first. The member needs
         // its peers to complete them, so the peers' server ends after it.
         servers.end_clients().await;

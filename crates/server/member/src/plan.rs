@@ -122,6 +122,8 @@ pub(crate) struct Carried {
     pub(crate) served: Router,
     /// Connections that the transport accepts itself. They are served like those to the peer port.
     pub(crate) visitors: Option<IncomingTunnels>,
+    /// The only routes for machines without a certificate, if these may connect.
+    pub(crate) for_guests: Option<Router>,
 }
 
 impl Plan {
@@ -149,6 +151,8 @@ impl Plan {
             joins: config.initial_cluster_state == ClusterState::Existing,
             has_journal: chosen.journal.is_some(),
             auto_repair: config.cluster.auto_repair,
+            autopilot: config.cluster.autopilot.is_on && !config.cluster.force_new,
+            restores: config.cluster.autopilot.restores,
             force_new: config.cluster.force_new,
             checks_data: config.initial_corrupt_check,
             allows_outdated_etcd: config.cluster.allow_outdated_etcd,
@@ -409,7 +413,7 @@ impl Plan {
         let carrier = self.chosen.transport.start(self.transport_site(identity, among_peers), sink);
         let Carrier { transport, served, visitors } =
             carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;
-        Ok((transport, Carried { served, visitors }))
+        Ok((transport, Carried { served, visitors, for_guests: None }))
     }
 
     fn transport_site(&self, identity: Identity, among_peers: AmongPeers) -> TransportSite {

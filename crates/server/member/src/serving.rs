@@ -10,12 +10,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::{Api, Logins};
+use autopilot::{enrolment, presence};
 use axum::Router;
 use budget::Holder;
 use config::{Config, Error};
 use host::Handle;
 use lifecycle::Wait;
-use listen::{Bound, Client, Listening, Options, Ports, Workers, for_all_clients};
+use listen::{Bound, Client, Listening, Options, Ports, Workers};
 use port::ServedRequests;
 use services::{Connection, ConnectionBudget};
 use tls::Acceptor;
@@ -27,6 +28,7 @@ use urls::Urls;
 use self::diagnostics::Diagnostics;
 use self::front_ends::ClientPort;
 use self::waiting::Waiting;
+use crate::piloting::Piloting;
 use crate::plan::{AmongPeers, Carried, Plan};
 
 /// Creates the additional routes from the member's handle.
@@ -105,14 +107,15 @@ impl Servers {
     /// Makes the API of a running member, and serves the peer URLs and the metrics URLs.
     pub(crate) fn serve_peers(
         &mut self,
-        handle: &Handle,
+        (handle, piloting): (&Handle, &Piloting),
         (peers, mut carried, workers): (Bound, Carried, Workers),
         plan: &Plan,
     ) -> Result<Api, Error> {
         let (logins, routes) = self.unused.get_mut().take().expect("the API is made once");
         let waiting = self.waiting.as_ref().expect("the servers run");
         let channels = (self.clients[0].0.stop.subscribe(), waiting.watch());
-        let (api, port) = member_api::api_of(handle, plan, logins, &self.diagnostics, channels);
+        let (api, port) =
+            member_api::api_of((handle, piloting), plan, logins, &self.diagnostics, channels);
         let port = port.with_router(routes.map_or_else(Router::new, |make| make(handle)));
         let offers: &[ServedRequests] = match self.clients.len() {
             1 => &[ServedRequests::All],
@@ -121,7 +124,9 @@ impl Servers {
         for ((_, service), offer) in self.clients.iter().zip(offers) {
             service.get_or_init(|| port.offering(*offer));
         }
-        carried.served = carried.served.merge(api.peers());
+        carried.served = carried.served.merge(api.peers()).merge(presence::pages(&piloting.pilot));
+        let machine_dir = plan.config.cluster.autopilot.machine_dir.as_ref();
+        carried.for_guests = machine_dir.map(|_| enrolment::pages(&piloting.pilot));
         self.peers = Some(serve_peers(peers, carried, workers, plan)?);
         if let Some((_, pages)) = &self.checks {
             pages.get_or_init(|| api.checks());
@@ -180,10 +185,18 @@ pub(crate) fn serve_peers(
     plan: &Plan,
 ) -> Result<Serving, Error> {
     let stop = watch::Sender::new(false);
-    let serving = peers.listen()?.and(carried.visitors).serve(
-        for_all_clients(carried.served),
+    let Carried { served, visitors, for_guests } = carried;
+    let acceptor = plan.security.peers.clone().map(|acceptor| match for_guests {
+        Some(_) => acceptor.with_guests(enrolment::GUEST_PROTOCOL),
+        None => acceptor,
+    });
+    let routes = move |client: Client| {
+        for_guests.as_ref().filter(|_| client.certificate.is_none()).unwrap_or(&served).clone()
+    };
+    let serving = peers.listen()?.and(visitors).serve(
+        routes,
         workers,
-        Options::peers(plan.security.peers.clone()),
+        Options::peers(acceptor),
         stop.subscribe(),
         // Streams to peers never end by themselves, so there is no point in waiting for them.
         Duration::ZERO,

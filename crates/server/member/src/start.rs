@@ -3,6 +3,7 @@
 
 mod adoption;
 mod bootstrap;
+mod canvassing;
 mod corruption;
 mod discovery;
 mod files;
@@ -16,6 +17,7 @@ mod running;
 use std::sync::Arc;
 
 use config::{Config, Error};
+use host::Incident;
 use lifecycle::{Cause, Effect, Event, Lifecycle, Next};
 use listen::Bound;
 use parking_lot::Mutex;
@@ -40,6 +42,7 @@ struct Start<'a> {
     /// The configuration with the members that discovery has found.
     discovered: Config,
     files: Arc<Mutex<Files>>,
+    is_repaired: bool,
     running: Option<Running>,
 }
 
@@ -56,6 +59,7 @@ pub(crate) async fn run(
         conversion: None,
         discovered: plan.config.clone(),
         files: Arc::default(),
+        is_repaired: false,
         running: None,
     };
     let (mut machine, mut event) = (Lifecycle::new(plan.flags()), Event::Done);
@@ -125,7 +129,17 @@ impl Start<'_> {
             Effect::Convert(others) => {
                 self.conversion.take().expect("it has begun").complete(others).await?;
             }
-            Effect::Repair => repair::run(plan, self.peer_port.take().await?).await?,
+            Effect::Repair => {
+                repair::run(plan, self.peer_port.take().await?).await?;
+                self.is_repaired = true;
+            }
+            Effect::Canvass(_)
+            | Effect::Enlist(_)
+            | Effect::ListBackups
+            | Effect::Draw(_)
+            | Effect::Restore(_) => {
+                return Ok(canvassing::carry_out(plan, &mut self.peer_port, effect).await?);
+            }
             Effect::Discover => {
                 self.discovered = discovery::discover(plan).await?;
                 return Ok(Event::Discovered(bootstrap::origin(&self.discovered).await?));
@@ -142,6 +156,12 @@ impl Start<'_> {
                 let take = move |plan: &Plan| files.lock().begin(plan, &peers, is_restarted);
                 let (begun, port) = (blocking(plan, take).await?, self.peer_port.take().await?);
                 let running = Running::start(plan, begun, port, distrusts).await?;
+                if self.is_repaired {
+                    let repaired = Incident::Repaired(running.handle.identity().node);
+                    running
+                        .handle
+                        .note(&repaired, "its data was lost, outdated or damaged at its start");
+                }
                 return Ok(Event::Running(self.running.insert(running).view()));
             }
             Effect::KeepEtcdOut => adoption::write_placeholder(plan).await,

@@ -38,6 +38,7 @@ impl World {
                 self.spring_ambush(id, &what);
                 return self.run_task(id, task, what);
             }
+            Effect::Note(what, why) => self.log.add(self.now, || format!("{id}: {what}: {why}")),
             // The simulated network knows all members.
             Effect::SetPeers(_) => {}
             effect => unreachable!("the pipeline carries out {effect:?}"),

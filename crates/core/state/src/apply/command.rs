@@ -21,10 +21,10 @@ use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, Version};
 use crate::permit::{self, Rules};
 use crate::queries::answer::Answering;
 use crate::records::alarm::{self, Alarms};
-use crate::records::downgrade;
 use crate::records::limits::{ChangeError, KeyChange};
 use crate::records::members::apply_attributes;
 use crate::records::quota::{self, Quota, cost, txn_cost};
+use crate::records::{downgrade, registry};
 use crate::refusal::{Refusal, header};
 use crate::tables::{CLUSTER, CLUSTER_VERSION, OPEN, V2_INDEX};
 use crate::verdict::Verdict;
@@ -151,9 +151,14 @@ impl Work<'_> {
             // These have no effect in etcd either.
             Operation::ReadUsers(_) | Operation::TestDowngrade(_) => Ok(Verdict::Done),
             // The first two have checks of their own, so `chain` does not pass them on.
-            Operation::ChangeLimits(_) | Operation::V2(_) | Operation::Unknown => {
-                Err(Refusal::Unsupported)
+            // The cluster may have been opened for etcd since the command was proposed.
+            Operation::SetRegistry(next) if self.level >= Level::REGISTRY => {
+                self.set_registry(next)
             }
+            Operation::ChangeLimits(_)
+            | Operation::SetRegistry(_)
+            | Operation::V2(_)
+            | Operation::Unknown => Err(Refusal::Unsupported),
         })
     }
 
@@ -213,6 +218,11 @@ impl Work<'_> {
             Err(ChangeError::Missing) => Err(Refusal::KeyNotFound),
             Err(ChangeError::OutOfBounds) => Err(Refusal::KeyLength),
         })
+    }
+
+    fn set_registry(&mut self, next: &[u8]) -> Result<Verdict, Refusal> {
+        self.registry = Arc::new(registry::replace(&self.registry, next, self.group.tables_mut())?);
+        Ok(Verdict::Done)
     }
 
     fn compact(&mut self, to: Revision) -> Result<CompactionResponse, Refusal> {

@@ -7,6 +7,7 @@ use auth::Auth;
 use backend::Backend;
 use lease::Lessor;
 use mvcc::{Changes, Group};
+use proto::autopilotpb::Registry;
 use proto::etcdserverpb::AlarmType;
 use units::{ConfState, Position, Revision, Time};
 
@@ -42,6 +43,7 @@ pub(crate) struct Work<'a> {
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) auth: Arc<Auth>,
     pub(crate) limits: Arc<Limits>,
+    pub(crate) registry: Arc<Registry>,
     pub(crate) writers: &'a mut Writers,
     /// See [`Applied`](crate::Applied::tokens).
     pub(crate) tokens: Vec<TokenChange>,

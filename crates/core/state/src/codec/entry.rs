@@ -60,6 +60,7 @@ pub(crate) fn known_from(operation: Operation<'_>) -> Level {
         Operation::SetDowngrade(_) => Level(3),
         Operation::V2(write) if !write.is_imported() => Level::V2,
         Operation::ChangeLimits(_) => Level::LIMITS,
+        Operation::SetRegistry(_) => Level::REGISTRY,
         _ => Level::FIRST,
     }
 }

@@ -9,12 +9,14 @@
 //!                              limit          the bytes that it stores; 0 if it removes
 //!                              serializable   whether it comes from the log of etcd
 //!   a change of limits       the key of a range with the sort target 'L'
+//!   the next registry        the key of a range with the sort target 'R'
 //!   finish, reopen, origin   a request that lists alarms, with 'F', 'O' or 'V' in the field ID
 //!                              member_id      digest of the members u32 · major u16 · minor u16
 //! ```
 
 use mvcc::Crc32c;
 use prost::Message;
+use proto::autopilotpb::Registry;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, DeleteRangeRequest, DowngradeVersionTestRequest,
@@ -33,6 +35,9 @@ use crate::level::Version;
 
 /// The sort target of a range that carries a change of limits.
 const LIMITS_TARGET: i32 = b'L' as i32;
+
+/// The sort target of a range that carries the registry.
+const REGISTRY_TARGET: i32 = b'R' as i32;
 
 const FINISH_ID: u64 = b'F' as u64;
 const REOPEN_ID: u64 = b'O' as u64;
@@ -73,6 +78,8 @@ pub enum Operation<'a> {
     SetAttributes(&'a ClusterMemberAttrSetRequest),
     /// Begins or ends a downgrade.
     SetDowngrade(&'a DowngradeInfoSetRequest),
+    /// An encoded [`Registry`].
+    SetRegistry(&'a [u8]),
     /// Sets the cluster's version and level.
     SetVersion(&'a ClusterVersionSetRequest),
     /// Has no effect. etcd's tests of downgrades use it.
@@ -143,7 +150,11 @@ impl<'a> Operation<'a> {
         if range.key.is_empty() {
             return Some(Self::V2(V2Write(range)));
         }
-        (range.sort_target == LIMITS_TARGET).then_some(Self::ChangeLimits(&range.key))
+        match range.sort_target {
+            LIMITS_TARGET => Some(Self::ChangeLimits(&range.key)),
+            REGISTRY_TARGET => Some(Self::SetRegistry(&range.key)),
+            _ => None,
+        }
     }
 
     fn in_alarm(id: u64, request: &'a AlarmRequest) -> Option<Self> {
@@ -209,6 +220,21 @@ pub fn v2_command(request: &v2store::Request) -> Command {
 #[must_use]
 pub fn v2_request(command: &Command) -> Option<v2store::Request> {
     if let Operation::V2(write) = Operation::of(command) { write.decode() } else { None }
+}
+
+/// The command that stores a changed copy of the registry. Only members propose it, so it needs no
+/// permission.
+///
+/// The refusal is [`Compacted`](crate::Refusal::Compacted) if another change has come first, and
+/// [`NoSpace`](crate::Refusal::NoSpace) if the registry is too large.
+#[must_use]
+pub fn set_registry(mut changed: Registry) -> Command {
+    changed.version = changed.version.saturating_add(1);
+    let (key, sort_target) = (changed.encode_to_vec().into(), REGISTRY_TARGET);
+    Command {
+        range: Some(RangeRequest { key, sort_target, ..RangeRequest::default() }),
+        ..Command::default()
+    }
 }
 
 /// The command that changes the [`Limits`](crate::Limits). It needs the role `root`.

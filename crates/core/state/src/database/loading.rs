@@ -19,12 +19,14 @@ use core::{fmt, mem};
 use backend::{Backend, Fault, Records, Table};
 use bytes::Bytes;
 use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
+use prost::Message;
+use proto::autopilotpb::Registry;
 use proto::limits::{LimitChange, LimitList, RECORD_KEY};
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
     BUCKETS, Bucket, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, LIMITS, MEMBERS,
-    MEMBERS_REMOVED, META, Origin, SCHEDULED, V2,
+    MEMBERS_REMOVED, META, Origin, REGISTRY, SCHEDULED, V2,
 };
 use crate::apply::keys::attach;
 use crate::published::Published;
@@ -192,6 +194,11 @@ pub fn load(file: &File<'_>, scratch: &dyn Backend, into: &dyn Backend) -> Resul
         let (key, value) = split_v2(&record).ok_or_else(malformed)?;
         loading.group.tables_mut().put(v2store::TABLE, key.to_vec(), value.to_vec());
         loading.count(record.len())?;
+    }
+    if let Some(registry) =
+        file.value(REGISTRY, tables::REGISTRY, |it| Registry::decode(it).ok())?
+    {
+        loading.group.tables_mut().put(tables::CLUSTER, tables::REGISTRY, registry.encode_to_vec());
     }
     into.replace(&mut loading)?;
     load_limits(file, into)
@@ -387,7 +394,7 @@ pub fn compare(published: &Published, file: &File<'_>) -> Result<u64, Fault> {
             Origin::Table(table) => is_first_auth_revision(table, key, value),
             // The keyspace does not store the empty record of `--bump-revision`.
             Origin::Versions => value.is_empty(),
-            Origin::Limits | Origin::V2 | Origin::Computed(_) => false,
+            Origin::Limits | Origin::Registry | Origin::V2 | Origin::Computed(_) => false,
         };
         let mut theirs = (file.bucket)(name)?
             .filter(|record| !matches!(record, Ok((key, value)) if is_optional(key, value)));

@@ -28,11 +28,11 @@ use crate::published::Published;
 use crate::queries::answer::Answering;
 use crate::records::alarm::Alarms;
 use crate::records::attached::Attached;
-use crate::records::downgrade;
 use crate::records::limits::Limits;
 use crate::records::members::Members;
 use crate::records::out_of_service::read_open;
 use crate::records::users::{self, AuthCommandReport, TokenChange};
+use crate::records::{downgrade, registry};
 use crate::retention::Compactor;
 use crate::tables::{
     APPLIED, CLUSTER, CLUSTER_VERSION, META, damaged, encode_position, read_conf_state, read_floor,
@@ -131,6 +131,7 @@ impl Machine {
             alarms: Arc::new(Alarms::open(&*view)?),
             auth: Arc::new(users::open(&*view)?),
             limits: Arc::new(Limits::open(&*view)?),
+            registry: Arc::new(registry::open(&*view)?),
             cluster_version: common.map(|common| common.version),
             downgrade: downgrade::open(&*view)?,
             level,
@@ -282,7 +283,18 @@ impl Machine {
         let results = run(&mut work)?;
         let proposals = work.proposals();
         work.mark_applied(&[]);
-        let Work { group, members, conf_state, alarms, auth, limits, tokens, managed, .. } = work;
+        let Work {
+            group,
+            members,
+            conf_state,
+            alarms,
+            auth,
+            limits,
+            registry,
+            tokens,
+            managed,
+            ..
+        } = work;
         let (cluster_version, downgrade, level) =
             (work.cluster_version, work.downgrade, work.level);
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
@@ -306,6 +318,7 @@ impl Machine {
                 alarms,
                 auth,
                 limits,
+                registry,
                 cluster_version,
                 downgrade,
                 level,
@@ -413,6 +426,7 @@ impl<'a> Work<'a> {
             alarms: former.alarms.clone(),
             auth: former.auth.clone(),
             limits: former.limits.clone(),
+            registry: former.registry.clone(),
             writers,
             tokens: Vec::new(),
             managed: Vec::new(),

@@ -59,6 +59,9 @@ pub enum Forbidden {
     /// The request changes a quota of a prefix, or the limits of a user.
     #[error("quotas and limits cannot be set, because etcd does not enforce them; {}", REMEDY)]
     Limits,
+    /// The request changes the registry of the autopilot.
+    #[error("the autopilot is not available, because etcd does not store its state; {}", REMEDY)]
+    Registry,
 }
 
 impl Published {
@@ -74,6 +77,7 @@ impl Published {
                 expiry_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
             }
             Operation::ChangeLimits(_) => Some(Forbidden::Limits),
+            Operation::SetRegistry(_) => Some(Forbidden::Registry),
             Operation::SetDowngrade(_) | Operation::TestDowngrade(_) => Some(Forbidden::Downgrade),
             Operation::SetVersion(set) => {
                 // The version follows the members that run etcd, from the founding on.

@@ -5,10 +5,12 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use auth::Auth;
 use backend::{Backend, Batch, Fault, View};
+use proto::autopilotpb::Registry;
 use proto::etcdserverpb::AlarmType;
 use units::Position;
 
@@ -22,9 +24,10 @@ use crate::published::Published;
 use crate::records::alarm::Alarms;
 use crate::records::limits::Limits;
 use crate::records::members::{Members, learner_limit};
+use crate::records::registry;
 use crate::refusal::Refusal;
 use crate::tables::{
-    AUTH, AUTH_REVISION, CLUSTER, FLOOR, OPEN, ORIGIN, damaged, encode_position,
+    AUTH, AUTH_REVISION, CLUSTER, FLOOR, OPEN, ORIGIN, REGISTRY, damaged, encode_position,
     is_first_auth_revision, read_position,
 };
 use crate::verdict::Verdict;
@@ -93,6 +96,7 @@ impl Published {
             alarms: &self.alarms,
             auth: &self.auth,
             limits: &self.limits,
+            registry: &self.registry,
             downgrade: self.downgrade,
             level: self.level,
             open_version: self.open_version,
@@ -133,6 +137,8 @@ impl Work<'_> {
                 self.remove_checkpoints(command)?;
                 self.open_v2()?;
                 self.group.tables_mut().delete(CLUSTER, ORIGIN);
+                self.group.tables_mut().delete(CLUSTER, REGISTRY);
+                self.registry = Arc::default();
                 if is_first_auth_revision(AUTH, AUTH_REVISION, &self.auth.revision().to_be_bytes())
                 {
                     self.group.tables_mut().delete(AUTH, AUTH_REVISION);
@@ -157,6 +163,7 @@ impl Work<'_> {
             alarms: &self.alarms,
             auth: &self.auth,
             limits: &self.limits,
+            registry: &self.registry,
             downgrade: self.downgrade,
             level: self.level,
             open_version: self.open_version,
@@ -186,6 +193,7 @@ struct Cluster<'a> {
     alarms: &'a Alarms,
     auth: &'a Auth,
     limits: &'a Limits,
+    registry: &'a Registry,
     downgrade: Option<Version>,
     level: Level,
     open_version: Option<Version>,
@@ -212,6 +220,7 @@ impl Cluster<'_> {
         }
         obstacles.extend(v2::obstacle(self.view, version)?.map(String::from));
         obstacles.extend(self.limits.obstacle().map(String::from));
+        obstacles.extend(registry::obstacle(self.registry).map(String::from));
         for member in self.members.current.values() {
             for url in member.peer_urls.iter().filter(|url| !suits_etcd(url, version)) {
                 let id = member.id;

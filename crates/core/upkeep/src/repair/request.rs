@@ -1,6 +1,6 @@
 //! Asks members to repair themselves, for an operator or because of the alarm CORRUPT.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use units::{NodeId, Time};
@@ -8,6 +8,7 @@ use units::{NodeId, Time};
 use super::step::{Attempt, SentStep};
 use crate::effect::{Effect, Task, TaskId};
 use crate::facts::Facts;
+use crate::incident::Incident;
 use crate::io::Io;
 use crate::question::{Answer, RepairAction};
 
@@ -23,6 +24,8 @@ pub(crate) struct RepairRequests {
     requests: BTreeMap<NodeId, SentStep>,
     /// The read with which this member makes sure that its alarm is current.
     confirming: Option<TaskId>,
+    /// The members in `requests` that the alarm CORRUPT has named.
+    named: BTreeSet<NodeId>,
     pause: Duration,
     paused_until: Time,
 }
@@ -36,6 +39,7 @@ impl RepairRequests {
     }
 
     pub(crate) fn advance(&mut self, io: &mut Io, facts: &Facts) -> Option<()> {
+        self.named.extend(self.requests.keys().filter(|id| facts.has_alarm(**id)));
         self.follow_requests(io).or_else(|| self.repair_if_named(io, facts))
     }
 
@@ -51,10 +55,17 @@ impl RepairRequests {
             (_, other) => (step.to, Err(other.err().unwrap_or_else(|| step.unexpected()))),
         };
         self.requests.remove(&member);
+        let was_named = self.named.remove(&member);
         if member == io.node {
             let doubled = (self.pause * 2).clamp(PAUSE_MIN * 2, PAUSE_MAX);
             self.pause = if outcome.is_ok() { PAUSE_MIN } else { doubled };
             self.paused_until = io.now + self.pause;
+        }
+        let cause =
+            if was_named { "the alarm CORRUPT named it" } else { "an operator requested it" };
+        match &outcome {
+            Ok(()) => io.note(Incident::Repaired(member), cause),
+            Err(error) => io.note(Incident::NotRepaired(member), error),
         }
         io.effects.push_back(Effect::RepairEnded { member, outcome });
         Some(())

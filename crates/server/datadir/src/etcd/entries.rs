@@ -122,8 +122,10 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
     let mut command = command(&entry, log)?;
     // etcd 3.4 does not know this command, and members of etcd publish their names at each start.
     // A request of the v2 API has nothing to remove, because the conversion needs an empty store.
-    if matches!(Operation::of(&command), Operation::SetAttributes(_) | Operation::V2(_))
-        || is_about_the_program(&command)
+    if matches!(
+        Operation::of(&command),
+        Operation::SetAttributes(_) | Operation::SetRegistry(_) | Operation::V2(_)
+    ) || is_about_the_program(&command)
     {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }

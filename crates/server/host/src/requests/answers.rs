@@ -6,6 +6,7 @@ use std::time::Instant;
 use hosting::Ids;
 use journal::FaultKind;
 use node::Ticket;
+use proto::autopilotpb::EventList;
 use proto::upgradepb::StatusResponse;
 use state::Level;
 use state::open::ClusterTransition;
@@ -53,6 +54,9 @@ impl Answers {
                 Ok(Answer::JournalFull(self.latest.journal_refusal() == Some(FaultKind::Full)))
             }
             Question::Probe(()) => Ok(Answer::Probe(self.latest.probe.lock().report.into())),
+            Question::Events(()) => {
+                Ok(Answer::Events(proto::message!(EventList { events: self.latest.events.list() })))
+            }
             _ => return self.ask_upkeep(|id| Event::Asked { id, question }).await.ok()?,
         };
         Some(answer.unwrap_or_else(Answer::from))

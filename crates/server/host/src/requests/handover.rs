@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use units::NodeId;
+use upkeep::Incident;
 
 use super::{Requests, reply};
 use crate::config::Config;
@@ -143,7 +144,12 @@ impl Handover {
             let (next_attempt, successors) = (sleep(HAND_OVER_EVERY), self.successors());
             if !successors.is_empty() {
                 // If this fails, the next attempt follows.
-                _ = self.transfer(successors[attempts % successors.len()]).await;
+                let to = successors[attempts % successors.len()];
+                if self.transfer(to).await.is_ok() {
+                    self.latest
+                        .events
+                        .caused(&Incident::Elected(to), "the former leader's disk is full");
+                }
             }
             attempts += 1;
             next_attempt.await;

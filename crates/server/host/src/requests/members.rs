@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lifecycle::changes::ChangeRules;
-use state::{Level, MemberChange, Members, Refusal};
+use state::{Level, Member, MemberChange, Members, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use tracing::{error, warn};
@@ -49,6 +49,14 @@ impl MemberChanges {
             MemberChange::Promote { id } => self.promote(id, None).await,
             _ => self.change_if_safe(&change).await,
         }
+    }
+
+    /// Adds a learner even while a voter is down, which etcd refuses. It does not raise the quorum,
+    /// and may be the replacement for that voter.
+    pub(crate) async fn add_spare(&self, learner: Member) -> Result<Arc<Members>, Error> {
+        let change = MemberChange::Add(Member { is_learner: true, ..learner });
+        let _adding = self.admit_learner(&change).await?;
+        self.requests.change(&change).await
     }
 
     /// Applies this member's limit of learners, where the state machine applies none. The guard

@@ -62,7 +62,10 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
                 }
                 _ => Fitness::Fit,
             };
-            (self.report)(fitness);
+            (self.report)(match (fitness, self.requests.free_space.intake()) {
+                (Fitness::LowOnSpace, Intake::Closed) => Fitness::OutOfSpace,
+                _ => fitness,
+            });
             sleep_until(began + election / 2).await;
         }
     }

@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tracing::{error, info, warn};
 use transport::{Source, UnreadableSnapshot};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
-use upkeep::TaskError;
+use upkeep::{Incident, TaskError};
 use watch::ReadRequest;
 
 use crate::config::Config;
@@ -165,6 +165,9 @@ impl Environment for Effects {
             Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
             Effect::HandingOver { to, lag } => {
                 log_lines::transfers::stalled(self.latest.identity.node, to, lag);
+                self.latest
+                    .events
+                    .caused(&Incident::Elected(to), "the former leader's disk stalled");
             }
             Effect::Journal(effect) => self.use_journal(effect)?,
             Effect::Leadership(leadership) => self.latest.set_leadership(leadership),

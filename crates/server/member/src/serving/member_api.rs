@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::diagnostics::Diagnostics;
 use super::front_ends::{ClientPort, ConsoleSettings, FrontEnds};
+use crate::piloting::Piloting;
 use crate::plan::Plan;
 
 /// How users log in. Reads the files with the keys of tokens.
@@ -25,7 +26,7 @@ pub(super) fn logins(config: &Config) -> Result<Logins, Error> {
 /// The API of a member, and the service of its client URLs. Its metrics show facts about the
 /// program, and settings.
 pub(super) fn api_of(
-    handle: &Handle,
+    (handle, piloting): (&Handle, &Piloting),
     plan: &Plan,
     logins: Logins,
     diagnostics: &Diagnostics,
@@ -38,11 +39,15 @@ pub(super) fn api_of(
     let mut introduction = host::Introduction::default();
     introduction.release = release.to_owned();
     introduction.is_replica = config.cluster.learner_serves;
+    let (steering, settings) =
+        (introduction.steering.insert(Default::default()), &config.cluster.autopilot);
+    steering.replace_after = settings.is_on.then_some(settings.replace_after);
+    steering.priority = settings.leader_priority;
     handle.introduce(introduction);
     let api = Api::new(handle.clone(), limits, logins, stopping.clone())
         .with_facts(facts)
         .with_wait(wait);
-    let api = if config.cluster.learner_serves { api.with_serving_learner() } else { api };
+    let api = if config.cluster.serves_as_learner() { api.with_serving_learner() } else { api };
     let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };
     let api = if config.cluster.divert_clients { api.with_diversion() } else { api };
     let settings = config.shared_settings();
@@ -70,7 +75,7 @@ pub(super) fn api_of(
         host_whitelist: http.host_whitelist.iter().cloned().collect(),
     });
     let front_ends = FrontEnds { access, options, has_gateway, has_v2, console };
-    let (api, port) = front_ends.serve(api);
+    let (api, port) = front_ends.serve(piloting.extend(api));
     (api, port.with_router(diagnostics.pages.clone()))
 }
 

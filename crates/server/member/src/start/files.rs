@@ -39,6 +39,12 @@ impl Files {
                     Machine::open(Arc::clone(&self.engine(plan)?.0), plan.host_config().state);
                 return Ok(Event::EngineOpened(state?.published().applied.index));
             }
+            Effect::Identify => return Ok(Event::Identified(plan.open_log()?.identity)),
+            Effect::SetAside(why) => {
+                *self = Self::default();
+                let path = plan.data.set_aside(why)?;
+                warn!("path" = %path.display(), "reason" = ?why, "set this member's data aside");
+            }
             Effect::MakeDirectory => plan.data.make(&plan.chosen.stores)?,
             Effect::CreateEngine => drop(self.engine(plan)?),
             Effect::OpenForEtcd(version) => {

@@ -1,4 +1,5 @@
-//! The peer port of a member that has not converted etcd's directory yet.
+//! The peer port of a member that does not run yet. With the autopilot, it shows what the machine
+//! holds. The rest is for a member that has not converted etcd's directory.
 //!
 //! If all members have stopped, none of them can tell this from a failure of the network. So each
 //! one announces that it has left etcd, and the conversion begins when a majority has done so.
@@ -7,10 +8,12 @@
 use std::future::ready;
 use std::time::Duration;
 
+use autopilot::presence;
 use axum::Router;
 use axum::http::StatusCode;
 use config::Config;
 use lifecycle::Notice;
+use lifecycle::canvass::Presence;
 use listen::{BindError, Bound, Options, Ports, Workers, for_all_clients};
 use tls::Acceptor;
 use tokio::sync::watch;
@@ -28,6 +31,9 @@ pub(super) struct PeerPort {
     /// The addresses, while they are not served.
     bound: Option<Bound>,
     notice: watch::Sender<Notice>,
+    presence: watch::Sender<Presence>,
+    /// The page that shows the presence.
+    page: Router,
     stop: watch::Sender<bool>,
     serving: JoinSet<()>,
 }
@@ -36,7 +42,28 @@ impl PeerPort {
     pub(super) fn new(bound: Bound, config: &Config) -> Self {
         let (urls, ports) = (config.listen_peer_urls.clone(), ports(config));
         let (notice, stop) = (watch::Sender::new(Notice::Starting), watch::Sender::new(false));
-        Self { urls, ports, bound: Some(bound), notice, stop, serving: JoinSet::new() }
+        let presence = watch::Sender::new(Presence::Occupied("has data of etcd".into()));
+        let page = presence::starting_page(config, presence.subscribe());
+        Self {
+            urls,
+            ports,
+            bound: Some(bound),
+            notice,
+            presence,
+            page,
+            stop,
+            serving: JoinSet::new(),
+        }
+    }
+
+    /// Serves this presence.
+    pub(super) fn show(
+        &mut self,
+        presence: Presence,
+        acceptor: Option<&Acceptor>,
+    ) -> Result<(), BindError> {
+        self.presence.send_replace(presence);
+        self.serve(acceptor)
     }
 
     /// Serves this notice. Connections use TLS if there is an acceptor.
@@ -47,13 +74,17 @@ impl PeerPort {
     ) -> Result<(), BindError> {
         self.notice.send_replace(notice);
         // A refused connection says the same as that notice.
-        let Some(mut bound) = self.bound.take_if(|_| notice != Notice::Starting) else {
-            return Ok(());
-        };
+        if notice == Notice::Starting { Ok(()) } else { self.serve(acceptor) }
+    }
+
+    fn serve(&mut self, acceptor: Option<&Acceptor>) -> Result<(), BindError> {
+        let Some(mut bound) = self.bound.take() else { return Ok(()) };
         // Only a transport can serve these.
         drop(bound.take_udp());
         let current = self.notice.subscribe();
-        let pages: Router = Router::new()
+        let pages = self
+            .page
+            .clone()
             .fallback(move || ready((StatusCode::SERVICE_UNAVAILABLE, text_of(*current.borrow()))));
         let options = Options::peers(acceptor.cloned());
         let (workers, stop) = (Workers::threads(), self.stop.subscribe());

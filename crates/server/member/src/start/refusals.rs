@@ -13,6 +13,7 @@ pub(super) fn error(refusal: StartRefusal, plan: &Plan) -> Error {
         StartRefusal::Emptied(id) => {
             Error::DataDir(format!("{}; {OUTDATED_REMEDY}", emptied(id, plan)))
         }
+        StartRefusal::Removed => Error::Ended(lifecycle::Ending::Removed),
         StartRefusal::EngineMissing => {
             Error::DataDir(format!("database file ({engine}) of the backend is missing"))
         }

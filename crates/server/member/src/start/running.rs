@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{adoption, oversight};
 use crate::failure::Failure;
+use crate::piloting::Piloting;
 use crate::plan::{Begun, Carried, Plan, blocking};
 use crate::serving::{Servers, among_peers};
 
@@ -31,6 +32,7 @@ pub(crate) struct Running {
     pub(crate) handle: Handle,
     /// Is set when the member serves its peers.
     pub(crate) api: Option<Api>,
+    pub(crate) piloting: Piloting,
     tasks: JoinSet<()>,
     /// What the start still needs. The lock only lets other threads share the member.
     pending: Mutex<Pending>,
@@ -57,7 +59,8 @@ impl Running {
             Ok((handle, carried)) => {
                 let peer_port = Some((port, carried, workers));
                 let pending = Mutex::new(Pending { distrusts, peer_port, joining: None });
-                Ok(Self { handle, api: None, tasks: JoinSet::new(), pending })
+                let piloting = Piloting::new(&handle, plan);
+                Ok(Self { handle, api: None, piloting, tasks: JoinSet::new(), pending })
             }
             Err(failure) => {
                 // The transport may have sockets on that thread. They are free when this returns.
@@ -78,7 +81,7 @@ impl Running {
     ) -> Result<(), Failure> {
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
-        self.api = Some(servers.serve_peers(&self.handle, port, plan)?);
+        self.api = Some(servers.serve_peers((&self.handle, &self.piloting), port, plan)?);
         if let Some(machine) = Oversight::new(plan.flags(), pending.distrusts) {
             self.tasks.spawn(oversight::run(machine, Arc::clone(plan), self.handle.clone()));
         }

@@ -1,0 +1,242 @@
+//! The commands of `autopilot`, and `member drain`. etcd's `etcdctl` does not have them.
+
+use std::time::{Duration, Instant};
+
+use client::{Client, Code, Consistency, Error};
+use cmdline::table;
+use jiff::Timestamp;
+use proto::autopilotpb::{ConfigureRequest, DrainRequest, MemberStatus, Registry};
+use proto::message;
+use serde_json::{Value, json};
+
+use crate::call::{Call, no_answer};
+use crate::commands::text;
+use crate::failure::{Exit, Failure, write_out};
+use crate::flags::{Flag, FlagType};
+use crate::print::Format;
+
+type Command = crate::command::Command<Call>;
+
+pub(crate) static COMMANDS: [Command; 3] = [
+    Command::new(
+        "events",
+        "",
+        "Lists elections, changes of members, repairs, alarms and backups.",
+        events,
+    ),
+    Command::new("set", "", "Sets the wanted number of voters, or the wanted members.", set).flags(
+        &[
+            Flag::new(
+                "members",
+                FlagType::Strings,
+                "names of the only wanted members; empty allows all",
+            ),
+            Flag::new("voters", FlagType::Int, "number of voters; further members are replicas"),
+            Flag::new("wait", FlagType::Duration, "wait this long until surplus members have left"),
+        ],
+    ),
+    Command::new("status", "", "Shows the members, and what the autopilot waits for.", status),
+];
+
+pub(crate) const DRAIN: Command = Command::new(
+    "drain",
+    "<member_id | name>",
+    "Moves the leadership and the clients away from a member, until it starts again.\n\n\
+     It fails if stopping that member would cost the quorum.",
+    drain,
+)
+.flags(&[Flag::new("undo", FlagType::Bool, "let the member serve again")]);
+
+/// The pause between two looks at the members. The leader takes a step about once a second.
+const POLL: Duration = Duration::from_millis(500);
+
+/// Makes a call of the service. It may wait for other members, so it gets more time by default.
+pub(super) fn ask<T>(
+    call: &Call,
+    work: impl AsyncFnOnce(Client) -> Result<T, Error>,
+) -> Result<T, Failure> {
+    let settings = call.settings()?;
+    if !matches!(settings.format, Format::Json | Format::Simple | Format::Table) {
+        return Err(Failure::feature("this command prints only simple, table or json"));
+    }
+    let timeout = settings.command_timeout * if settings.is_command_timeout_set { 1 } else { 4 };
+    call.wait(work(call.client()?.with_timeout(Some(timeout))))?.map_err(|error| match error {
+        Error::Refused { code: Code::Unimplemented, message, .. }
+            if message.starts_with("unknown") =>
+        {
+            Failure::feature("this command needs etcdd 0.1.3 or later at the endpoint")
+        }
+        Error::Refused { message, .. } => Failure::new(Exit::Error, message),
+        error => no_answer(error),
+    })
+}
+
+/// The registry and the members.
+pub(super) fn cluster(call: &Call) -> Result<(Registry, Vec<MemberStatus>), Failure> {
+    let status = ask(call, async |client| client.autopilot_status(Default::default()).await)?;
+    Ok((status.registry.unwrap_or_default(), status.members))
+}
+
+pub(super) fn show(call: &Call, simple: &str, json: &Value) -> Result<(), Failure> {
+    let is_json = call.settings()?.format == Format::Json;
+    let text = if is_json { json.to_string() } else { simple.trim_end().to_owned() };
+    write_out((text + "\n").as_bytes())
+}
+
+/// Rows as a table, and as JSON objects whose keys are the headings in lower case.
+pub(super) fn tabulate<const N: usize>(
+    headings: [&str; N],
+    rows: &[[String; N]],
+) -> (String, Value) {
+    let object = |row: &[String; N]| {
+        Value::from_iter(headings.map(str::to_lowercase).into_iter().zip(row.clone()))
+    };
+    let cells = |row: &[String; N]| row.each_ref().map(|cell| cell.replace(char::is_control, " "));
+    (table::draw(headings, rows.iter().map(cells)), rows.iter().map(object).collect())
+}
+
+pub(super) fn time(seconds: i64) -> String {
+    Timestamp::from_second(seconds).map_or_else(|_| "never".to_owned(), |time| time.to_string())
+}
+
+fn status(call: &Call) -> Result<(), Failure> {
+    call.exactly::<0>("autopilot status accepts no arguments")?;
+    let (registry, mut members) = cluster(call)?;
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    let row = |member: &MemberStatus| {
+        let role = match member {
+            MemberStatus { is_leader: true, .. } => "leader",
+            MemberStatus { is_voter: true, .. } => "voter",
+            _ => "replica",
+        };
+        let state = match member {
+            MemberStatus { answers: false, .. } => "silent",
+            _ if registry.drained.contains(&member.id) => "drained",
+            MemberStatus { has_autopilot: false, .. } => "no autopilot",
+            _ => "ok",
+        };
+        [format!("{:x}", member.id), member.name.clone(), role.to_owned(), state.to_owned()]
+    };
+    let mut rows = Vec::from_iter(members.iter().map(row));
+    let absent = registry
+        .machines
+        .iter()
+        .filter(|it| !it.is_revoked && registry.replaced.contains(&it.member));
+    for machine in absent.filter(|it| members.iter().all(|member| member.id != it.member)) {
+        rows.push([
+            format!("{:x}", machine.member),
+            machine.name.clone(),
+            "none".into(),
+            "may return".into(),
+        ]);
+    }
+    let (table, listed) = tabulate(["ID", "NAME", "ROLE", "STATE"], &rows);
+    let (voters, next) = (voters(&members), next(&registry, &members));
+    let Registry { voters: wanted, names, .. } = &registry;
+    let only = if names.is_empty() { String::new() } else { format!(", among {names:?}") };
+    let json = json!({
+        "members": listed, "voters": voters, "wanted_voters": wanted, "wanted_members": names,
+        "next": next,
+    });
+    show(call, &format!("{table}voters: {voters}, wanted: {wanted}{only}\nnext: {next}"), &json)
+}
+
+fn next(registry: &Registry, members: &[MemberStatus]) -> &'static str {
+    let has = |meets: fn(&MemberStatus) -> bool| members.iter().any(meets);
+    let has_replica = has(|member| !member.is_voter && member.answers);
+    if !has(|member| member.is_leader) {
+        "start a majority of the voters; the autopilot does nothing without a quorum"
+    } else if has(|member| member.answers && !member.has_autopilot) {
+        "restart each member with --autopilot"
+    } else if registry.voters == 0 {
+        "the autopilot begins when all members answer, and `etcdctl upgrade status` is done"
+    } else if has_surplus(registry, members) {
+        "surplus members leave, as far as the quorum allows"
+    } else if has(|member| member.is_voter && !member.answers) {
+        match has_replica {
+            true => "a replica replaces the silent voter after --autopilot-replace-after",
+            false => "start the silent voter, or add a machine that can replace it",
+        }
+    } else if voters(members) < registry.voters as usize {
+        if has_replica {
+            "a replica becomes a voter when it has caught up"
+        } else {
+            "add a machine"
+        }
+    } else {
+        "nothing"
+    }
+}
+
+fn set(call: &Call) -> Result<(), Failure> {
+    call.exactly::<0>("autopilot set accepts no arguments")?;
+    let (flags, voters) = (&call.flags, u32::try_from(call.flags.int("voters")).unwrap_or(0));
+    if voters == 0 && (flags.given("voters") || !flags.given("members")) {
+        return Err(Failure::arguments("autopilot set needs a positive --voters, or --members"));
+    }
+    let names = flags.strings("members").iter().map(|name| name.trim().to_owned());
+    let names = names.filter(|name| !name.is_empty()).collect();
+    let request = message!(ConfigureRequest {
+        voters: voters,
+        sets_names: flags.given("members"),
+        names: names
+    });
+    ask(call, async |client| client.autopilot_configure(request).await)?;
+    let (began, patience) = (Instant::now(), flags.duration("wait"));
+    while !patience.is_zero() {
+        // The member that answers may be one that leaves.
+        let failure = match cluster(call) {
+            Ok((registry, members))
+                if has_surplus(&registry, &members) || !members.iter().any(|it| it.is_leader) =>
+            {
+                Failure::new(Exit::Error, format!("not done yet: {}", next(&registry, &members)))
+            }
+            Ok(_) => break,
+            Err(failure) => failure,
+        };
+        if began.elapsed() >= patience {
+            return Err(failure);
+        }
+        std::thread::sleep(POLL);
+    }
+    status(call)
+}
+
+fn events(call: &Call) -> Result<(), Failure> {
+    call.exactly::<0>("autopilot events accepts no arguments")?;
+    let events = ask(call, async |client| client.events(Default::default()).await)?.events;
+    let rows =
+        events.into_iter().rev().map(|it| [time(it.time_ms / 1_000), it.kind, it.text, it.reason]);
+    let (table, json) = tabulate(["TIME", "KIND", "EVENT", "REASON"], &Vec::from_iter(rows));
+    show(call, &table, &json)
+}
+
+fn drain(call: &Call) -> Result<(), Failure> {
+    let [named] = call.exactly("member drain expects one argument <member_id | name>")?;
+    let (named, undo) = (text(named), call.flags.bool("undo"));
+    let mut members =
+        ask(call, async |client| client.members(Consistency::Serializable).await)?.members;
+    members.retain(|it| it.name == named || u64::from_str_radix(&named, 16) == Ok(it.id));
+    let [member] = &members[..] else {
+        return Err(Failure::arguments(format!(
+            "{} members have the ID or name {named:?}",
+            members.len()
+        )));
+    };
+    let request = message!(DrainRequest { member: member.id, undo: undo });
+    ask(call, async |client| client.member_drain(request).await)?;
+    let (id, what) = (
+        format!("{:x}", member.id),
+        if undo { "serves again" } else { "is drained, and can be stopped" },
+    );
+    show(call, &format!("Member {id} {what}"), &json!({ "id": id, "drained": !undo }))
+}
+
+fn voters(members: &[MemberStatus]) -> usize {
+    members.iter().filter(|member| member.is_voter).count()
+}
+
+fn has_surplus(registry: &Registry, members: &[MemberStatus]) -> bool {
+    voters(members) > registry.voters as usize
+        || members.iter().any(|member| !member.name.is_empty() && !registry.wants(&member.name))
+}

@@ -1,0 +1,68 @@
+//! The commands `init` and `join`. Each prepares the directory of a machine, and starts its member.
+//!
+//! Each step can be repeated, and the member's configuration is written last.
+
+mod init;
+mod join;
+mod launch;
+mod site;
+
+use std::process::ExitCode;
+
+use cmdline::command::{Command, CommandAction};
+use cmdline::failure::{Exit, Failure, write_out};
+use cmdline::flags::{FlagError, Parsed};
+use cmdline::help::usage;
+
+static PROGRAM: Command<Parsed> = Command::group("etcdd", "", &[]);
+
+static COMMANDS: [Command<Parsed>; 2] = [
+    Command::new(
+        "init",
+        "[-- --flag=value...]",
+        "Founds a cluster with TLS and authentication, and starts its first member.\n\n\
+         Flags after `--` are those of a member. Machines that join get them, too. On a machine\n\
+         that is set up, this command only starts the member.",
+        |flags| prepare_and_start(flags, init::run),
+    )
+    .flags(&init::FLAGS),
+    Command::new(
+        "join",
+        "[token] [-- --flag=value...]",
+        "Adds this machine to a cluster, and starts its member.\n\n\
+         Flags after `--` are those of this member. On a machine that is set up, this command\n\
+         needs no token, and only starts the member.",
+        |flags| prepare_and_start(flags, join::run),
+    )
+    .flags(&join::FLAGS),
+];
+
+/// Runs a command. Returns `None` if the first argument names none.
+pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
+    let (name, rest) = arguments.split_first()?;
+    let command = COMMANDS.iter().find(|command| command.name == name)?;
+    let words: Vec<Vec<u8>> = rest.iter().map(|word| word.as_bytes().to_vec()).collect();
+    let usage = usage(&vec![&PROGRAM, command]);
+    let outcome = match (Parsed::new(command.flags).read(&words), &command.does) {
+        (Ok(flags), CommandAction::Run(run)) => run(&flags),
+        (Err(FlagError::Wrong(why)), _) => {
+            Err(Failure { usage: Some(usage), ..Failure::new(Exit::Error, why) })
+        }
+        _ => write_out(format!("{}\n\n{usage}", command.about).as_bytes()),
+    };
+    Some(outcome.map_or_else(Failure::report, |()| ExitCode::SUCCESS))
+}
+
+fn prepare_and_start(
+    flags: &Parsed,
+    prepare: impl AsyncFnOnce(&site::Site<'_>) -> Result<(), String>,
+) -> Result<(), Failure> {
+    let run = || {
+        let site = site::Site::new(flags)?;
+        let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
+        runtime.block_on(prepare(&site))?;
+        drop(runtime);
+        launch::start(&site)
+    };
+    run().map_err(|why: String| Failure::new(Exit::Error, why))
+}

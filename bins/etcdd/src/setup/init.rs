@@ -1,0 +1,276 @@
+//! `etcdd init`: founds a cluster of one member, empty or from a backup.
+//!
+//! All checks come first, so a refusal changes nothing. A member then runs in this process as the
+//! only founder, until users and the registry are stored. The machine's own configuration names no
+//! founders, so its member never founds another cluster after a lost disk.
+
+use std::path::Path;
+use std::time::Duration;
+
+use autopilot::{Heritage, Pilot, VOTERS_MAX, backups, enrolment};
+use backup::Manifest;
+use client::{Client, Reason};
+use cmdline::flags::{Flag, FlagType};
+use member::{BackupConfig, Config, Member};
+use pki::{Authorities, Authority, Credential};
+use proto::autopilotpb::TokenCreateRequest;
+use services::{Autopilot, Caller};
+
+use super::launch::{self, quoted};
+use super::site::{self, MemberFlags, Site, say};
+
+pub(super) static FLAGS: [Flag; 12] = [
+    site::ADDRESS,
+    Flag::new("authority-cert", FlagType::String, "PEM file of an existing authority for clients"),
+    Flag::new("authority-key", FlagType::String, "PEM file with its key"),
+    site::DATA_DIR,
+    site::DIR,
+    Flag::new(
+        "identity-file",
+        FlagType::String,
+        "file with the age key of the backups; it is not stored",
+    ),
+    site::NAME,
+    site::PORT,
+    Flag::new(
+        "restore",
+        FlagType::String,
+        "directory or s3://bucket/prefix whose newest backup is restored",
+    ),
+    site::START,
+    Flag::new(
+        "token-file",
+        FlagType::String,
+        "write the token to this file instead of printing it",
+    ),
+    Flag::new("voters", FlagType::Int, "wanted number of voters").default("3"),
+];
+
+/// This file exists from the first change to the last. It names the target of a restore.
+const UNFINISHED: &str = "unfinished";
+
+/// This file names the target from which the machine was restored.
+const RESTORED: &str = "restored";
+
+/// The life of the first token. It covers a working day with a break.
+const TOKEN_LIFE: Duration = Duration::from_secs(24 * 3_600);
+
+/// The backup that is restored.
+struct Source {
+    config: BackupConfig,
+    backup: Manifest,
+    heritage: Option<Heritage>,
+}
+
+pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
+    let (directory, target) =
+        (&site.directory, site::absolute_target(site.flags.string("restore"))?);
+    let names_target = |file| pki::read(&directory.file(file)).is_ok_and(|named| named == target);
+    check_arguments(site)?;
+    let is_resumed = names_target(UNFINISHED);
+    let is_done = target.is_empty() || names_target(RESTORED) && site.has_data();
+    if site.configuration().exists() && !is_resumed && is_done {
+        return site.report_set_up();
+    }
+    if !is_resumed {
+        site.check_no_data()?;
+    }
+    let (credential, mut shared) = (site.credential(None)?, site.shared());
+    if !target.is_empty() {
+        shared.entry("backup-target".into()).or_insert(target.clone());
+    }
+    let mut config = site::parse(&site.member_flags(&credential, &shared)?)?;
+    let source = examine_backups(site, &config, &target).await?;
+    let authorities = choose_authorities(site, source.as_ref()).await?;
+    if site.configuration().exists() {
+        launch::stop_unit(site)?;
+    }
+    site::check_reachable(&credential).await?;
+
+    pki::make_directory(&directory.0)?;
+    directory.set(UNFINISHED, Some(&target))?;
+    directory.set_credential(Some(&credential))?;
+    directory.renew(&authorities, config.cluster.autopilot.certificate_life)?;
+    directory.set_peers(std::slice::from_ref(&credential.peer_url))?;
+    let settings = &mut config.cluster.autopilot;
+    (settings.founders, settings.peers) =
+        (config.advertise_peer_urls.iter().cloned().collect(), vec![]);
+    (settings.restores, settings.backups) =
+        (source.is_some(), source.as_ref().map(|it| it.config.clone()));
+    // Machines of a restored cluster wait for this one. With another name, they do not join yet.
+    config.initial_cluster_token = pki::new_secret();
+    let member = Member::start(config.clone()).await.map_err(|error| error.to_string())?;
+    let pilot = Pilot::new(member.handle(), &config);
+    secure(&member).await?;
+    let shared = register(site, &pilot, (&credential, &shared), source.as_ref()).await?;
+    let request =
+        proto::message!(TokenCreateRequest { life_seconds: TOKEN_LIFE.as_secs().cast_signed() });
+    let token = pilot.token_create(&Caller::default(), request).await;
+    let token = token.map_err(|status| status.message().to_owned())?.token;
+    member.stop().await.map_err(|error| error.to_string())?;
+
+    let flags = site.member_flags(&credential, &shared)?;
+    report(site, &flags, source.as_ref(), &token)?;
+    site.write_configuration(&flags)?;
+    directory.set(RESTORED, source.is_some().then_some(&target))?;
+    Ok(directory.set(UNFINISHED, None)?)
+}
+
+fn check_arguments(Site { flags, arguments, .. }: &Site<'_>) -> Result<(), String> {
+    Err(if !arguments.is_empty() {
+        "init takes no arguments before `--`".into()
+    } else if !(1..=VOTERS_MAX.into()).contains(&flags.int("voters")) {
+        format!("--voters must be 1 to {VOTERS_MAX}")
+    } else if flags.given("authority-cert") != flags.given("authority-key") {
+        "--authority-cert and --authority-key need each other".into()
+    } else if (flags.given("identity-file") || flags.given("restore"))
+        && flags.string("restore").is_empty()
+    {
+        "--restore must name the backups".into()
+    } else {
+        return Ok(());
+    })
+}
+
+/// Finds the backup to restore, and tries the key. Without a restore, there must be no backup.
+async fn examine_backups(
+    site: &Site<'_>,
+    config: &Config,
+    target: &str,
+) -> Result<Option<Source>, String> {
+    let Some(mut config) = config.cluster.autopilot.backups.clone() else {
+        return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
+    };
+    if config.target != target && !site.has_data() && backups::has_any(&config).await? {
+        let target = &config.target;
+        return Err(format!(
+            "{target} has backups; continue from them with --restore, or choose another target"
+        ));
+    }
+    if target.is_empty() {
+        return Ok(None);
+    }
+    let identity_file = Some(site.flags.string("identity-file")).filter(|path| !path.is_empty());
+    (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
+    config.saves = false;
+    let store = backups::open_to_restore(&config)?;
+    let backup = backup::newest(&store).await?.ok_or_else(|| format!("{target} has no backup"))?;
+    let sealed = Some(store.authorities(&backup)?).filter(|text| !text.is_empty());
+    let heritage = sealed.as_deref().map(serde_json::from_str).transpose();
+    let heritage = heritage.map_err(|_| "the authorities in the backup are malformed")?;
+    Ok(Some(Source { config, backup, heritage }))
+}
+
+/// The authorities of the backup or of this machine, or new ones. Fails if their cluster works.
+async fn choose_authorities(
+    site: &Site<'_>,
+    source: Option<&Source>,
+) -> Result<Authorities, String> {
+    let (directory, heritage) = (&site.directory, source.and_then(|it| it.heritage.as_ref()));
+    let file = |flag| pki::read(Path::new(site.flags.string(flag)));
+    let mut authorities = match heritage {
+        Some(heritage) => heritage.authorities.clone(),
+        None if directory.can_sign() => directory.authorities()?,
+        None => {
+            if source.is_some() {
+                say(
+                    "The backup has no authorities, so all machines and clients need new certificates.",
+                )?;
+            }
+            let clients = Authority::generate("etcdd clients")?;
+            Authorities { clients, peers: Authority::generate("etcdd peers")? }
+        }
+    };
+    if site.flags.given("authority-cert") {
+        authorities.clients = Authority::adopt(&file("authority-cert")?, &file("authority-key")?)?;
+    }
+    let mut fingerprint = Authority::fingerprint(&authorities.peers.certificate)?;
+    let mut peers =
+        Vec::from_iter(heritage.iter().flat_map(|it| &it.peers).filter_map(|url| url.parse().ok()));
+    if site.configuration().exists() {
+        if heritage.is_some() && directory.fingerprint()? != fingerprint {
+            return Err(format!(
+                "{} belongs to another cluster than the backup",
+                directory.0.display()
+            ));
+        }
+        fingerprint = directory.fingerprint()?;
+        peers.extend(directory.peers()?);
+    }
+    match enrolment::greet(&peers, &fingerprint).await {
+        Ok((url, greeting)) if greeting.has_quorum => Err(format!(
+            "the cluster still works at {url}; use `etcdd join`, or stop all its members first"
+        )),
+        _ => Ok(authorities),
+    }
+}
+
+/// Enables all features and authentication. The user `root` has certificates and no password.
+async fn secure(member: &Member) -> Result<(), String> {
+    let raised = member.handle().upgrade(member::UpgradeAction::Finish).await;
+    raised.map_err(|error| error.to_string())?;
+    if member.handle().published().auth.is_enabled() {
+        return Ok(());
+    }
+    let client = Client::over(member.services());
+    let unless_present = |error: client::Error| match error.reason() {
+        Reason::UserAlreadyExists | Reason::RoleAlreadyExists => Ok(()),
+        _ => Err(format!("cannot enable authentication: {error}")),
+    };
+    client.user_add("root", None).await.map(drop).or_else(unless_present)?;
+    client.role_add("root").await.map(drop).or_else(unless_present)?;
+    client.user_grant_role("root", "root").await.map(drop).or_else(unless_present)?;
+    client.auth_enable().await.map(drop).or_else(unless_present)
+}
+
+/// Stores this machine and the settings. Returns the flags that all machines share.
+async fn register(
+    site: &Site<'_>,
+    pilot: &Pilot,
+    (credential, shared): (&Credential, &MemberFlags),
+    source: Option<&Source>,
+) -> Result<MemberFlags, String> {
+    let voters = u32::try_from(site.flags.int("voters")).expect("the number is checked");
+    let registered = pilot.change(|registry, _| {
+        if site.flags.given("voters") || registry.machines.is_empty() {
+            registry.voters = voters;
+        }
+        registry.names.clear();
+        enrolment::register(registry, credential);
+        if let Some(Source { backup, .. }) = source {
+            backup.history().clone_into(&mut registry.restored_from);
+            if !backup.recipients().is_empty() {
+                registry.flags.insert("backup-encrypt-to".into(), backup.recipients().join(","));
+            }
+        }
+        registry.flags.extend(shared.clone());
+        Ok(registry.flags.clone())
+    });
+    registered.await.map_err(|status| status.message().to_owned())
+}
+
+fn report(
+    site: &Site<'_>,
+    flags: &MemberFlags,
+    source: Option<&Source>,
+    token: &str,
+) -> Result<(), String> {
+    let what = match source.map(|source| &source.backup) {
+        Some(Manifest { number, time, .. }) => format!("Restored backup {number} of {time:.0}"),
+        None => "Founded a cluster".to_owned(),
+    };
+    let argument = match site.flags.string("token-file") {
+        "" => quoted(token)?,
+        path => {
+            pki::write(Path::new(path), &format!("{token}\n"))?;
+            format!("--token-file {}", quoted(path)?)
+        }
+    };
+    say(&format!(
+        "{what}, with the member {} at {}.\nOn each further machine, run this within {} hours:\n\n    \
+         etcdd join {argument}\n",
+        flags["name"],
+        flags["advertise-client-urls"],
+        TOKEN_LIFE.as_secs() / 3_600
+    ))
+}

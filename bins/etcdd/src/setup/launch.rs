@@ -1,0 +1,95 @@
+//! Starts the member of a machine that is set up.
+
+use std::env;
+use std::fs::{self, File};
+use std::io::{self, IsTerminal};
+use std::os::unix::fs::lchown;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use nix::unistd::{User, geteuid};
+
+use super::site::{self, START, Site, say};
+
+/// The packaged unit, and the user as which it runs.
+const SERVICE: &str = "etcdd";
+
+/// Starts the unit, or replaces this process with the member. Its arguments have no token then.
+pub(super) fn start(site: &Site<'_>) -> Result<(), String> {
+    let owner = hand_over(site)?;
+    if !site.is_of_system() && site.flags.given(site::DIR.name) {
+        let path = site.directory.0.to_string_lossy();
+        say(&format!("For etcdctl, run: export ETCDD_DIR={}", quoted(&path)?))?;
+    }
+    if !site.flags.bool(START.name) {
+        return Ok(());
+    }
+    if has_unit(site) {
+        say("Starting the member; `journalctl -u etcdd` shows its log.")?;
+        return systemctl(&["enable", "--now", "--quiet"]);
+    }
+    site::bind(&site.directory.credential()?)
+        .map_err(|why| format!("the member may run already: {why}"))?;
+    let mut member = Command::new(env::current_exe().map_err(|error| error.to_string())?);
+    member.envs(pki::read_variables(&site.configuration())?).env_remove("ETCD_CONFIG_FILE");
+    if let Some(owner) = owner {
+        member.uid(owner.uid.as_raw()).gid(owner.gid.as_raw());
+    }
+    // The log would push the lines for the operator off the screen.
+    if io::stderr().is_terminal() {
+        let path = site.directory.file("etcdd.log");
+        let log = File::options().create(true).append(true).open(&path);
+        member.stderr(log.map_err(|error| format!("cannot open {}: {error}", path.display()))?);
+        say(&format!("The member runs until you stop it. Its log is {}.", path.display()))?;
+    }
+    Err(format!("cannot start the member: {}", member.exec()))
+}
+
+/// Stops the unit, whose member waits for a cluster that is lost.
+pub(super) fn stop_unit(site: &Site<'_>) -> Result<(), String> {
+    if has_unit(site) { systemctl(&["stop"]) } else { Ok(()) }
+}
+
+/// A word for a command that the operator pastes.
+pub(super) fn quoted(word: &str) -> Result<String, String> {
+    Ok(shlex::try_quote(word).map_err(|error| error.to_string())?.into_owned())
+}
+
+fn has_unit(site: &Site<'_>) -> bool {
+    site.is_of_system() && Path::new("/run/systemd/system").exists() && systemctl(&["cat"]).is_ok()
+}
+
+fn systemctl(arguments: &[&str]) -> Result<(), String> {
+    let ran = Command::new("systemctl").args(arguments).arg(SERVICE).output();
+    let ran = ran.map_err(|error| format!("cannot run systemctl: {error}"))?;
+    ran.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&ran.stderr).into())
+}
+
+/// Gives the files to the user of the unit, if that exists. Its member renews the certificates.
+fn hand_over(site: &Site<'_>) -> Result<Option<User>, String> {
+    if !site.is_of_system() || !geteuid().is_root() {
+        return Ok(None);
+    }
+    let found = User::from_name(SERVICE).map_err(|error| format!("cannot read users: {error}"))?;
+    let Some(user) = found else { return Ok(None) };
+    pki::make_directory(&site.data_dir)?;
+    let wal_dir = site.stored()?.remove("wal-dir");
+    let wal_dir = wal_dir.as_deref().map(Path::new).filter(|path| path.exists());
+    for path in [&*site.directory.0, &site.data_dir].into_iter().chain(wal_dir) {
+        let given = path.canonicalize().and_then(|path| give(&path, &user));
+        given.map_err(|error| format!("cannot give {} to {SERVICE}: {error}", path.display()))?;
+    }
+    Ok(Some(user))
+}
+
+/// Follows no link, and skips the files that a running member removes meanwhile.
+fn give(path: &Path, user: &User) -> io::Result<()> {
+    let given = path.symlink_metadata().and_then(|about| {
+        if about.is_dir() {
+            fs::read_dir(path)?.try_for_each(|entry| give(&entry?.path(), user))?;
+        }
+        lchown(path, Some(user.uid.as_raw()), Some(user.gid.as_raw()))
+    });
+    given.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

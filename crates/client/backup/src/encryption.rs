@@ -1,0 +1,121 @@
+//! Encrypts backups with age. A data file is an ordinary file of that format.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write};
+use std::path::Path;
+
+use age::stream::StreamWriter;
+use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use tokio::task::coop::consume_budget;
+
+use crate::error::Error;
+use crate::pending::PendingFile;
+
+/// The bytes between two chances for other tasks. It is the size of age's chunks.
+const STEP_BYTES: u64 = 64 << 10;
+
+/// The public keys to which backups are encrypted. With none, they are not encrypted.
+#[derive(Default)]
+pub struct Recipients {
+    /// Sorted.
+    pub(crate) names: Vec<String>,
+    keys: Vec<Box<dyn Recipient + Send + Sync>>,
+}
+
+/// The private keys with which backups are read.
+#[derive(Default)]
+pub struct Identities(Vec<Box<dyn Identity + Send + Sync>>);
+
+impl Recipients {
+    /// Parses keys as `age-keygen` prints them.
+    #[expect(deprecated, reason = "most versions of `age-keygen` make only X25519 keys")]
+    pub fn parse(names: &[String]) -> Result<Self, Error> {
+        let mut this = Self::default();
+        for (number, name) in (1..).zip(names.iter().map(|name| name.trim())) {
+            this.keys.push(
+                match (name.parse::<age::x25519::Recipient>(), name.parse::<age::pq::Recipient>()) {
+                    (Ok(key), _) => Box::new(key),
+                    (_, Ok(key)) => Box::new(key),
+                    // The value is not shown, because it may be a private key.
+                    _ => {
+                        return Err(Error(format!(
+                            "recipient {number} is no public key of age (age1…)"
+                        )));
+                    }
+                },
+            );
+            this.names.push(name.to_owned());
+        }
+        this.names.sort();
+        if !this.names.is_empty() {
+            // age refuses some mixtures of keys.
+            this.seal("")?;
+        }
+        Ok(this)
+    }
+
+    /// Copies a file, and encrypts it if there are recipients.
+    pub(crate) async fn copy(&self, from: &Path, to: &PendingFile) -> Result<(), Error> {
+        let copied = async {
+            if self.keys.is_empty() {
+                return copy(File::open(from)?, to.buffered()).await?.flush();
+            }
+            copy(File::open(from)?, self.writer(to.buffered())?).await?.finish()?.flush()
+        };
+        copied.await.map_err(|error| Error(error.to_string()))
+    }
+
+    /// Encrypts a short text for a manifest.
+    pub(crate) fn seal(&self, text: &str) -> Result<String, Error> {
+        let sealed = self.writer(Vec::new()).and_then(|mut writer| {
+            writer.write_all(text.as_bytes())?;
+            writer.finish()
+        });
+        Ok(BASE64_STANDARD.encode(sealed.map_err(|error| Error(error.to_string()))?))
+    }
+
+    fn writer<W: Write>(&self, output: W) -> io::Result<StreamWriter<W>> {
+        let keys = self.keys.iter().map(|key| &**key as &dyn Recipient);
+        Encryptor::with_recipients(keys).map_err(io::Error::other)?.wrap_output(output)
+    }
+}
+
+impl Identities {
+    /// Reads a file as `age-keygen` writes it.
+    pub fn read(path: &Path) -> Result<Self, Error> {
+        let text = fs::read_to_string(path).map_err(Error::file("read", path))?;
+        let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
+        let file = IdentityFile::from_buffer(lines.join("\n").as_bytes()).ok();
+        let keys = file.and_then(|file| file.into_identities().ok()).filter(|it| !it.is_empty());
+        let why = || Error(format!("{path:?} must contain only private keys (AGE-SECRET-KEY-…)"));
+        keys.map(Self).ok_or_else(why)
+    }
+
+    pub(crate) async fn decrypt(&self, from: &Path, to: &PendingFile) -> io::Result<()> {
+        copy(self.reader(File::open(from)?)?, to.buffered()).await?.flush()
+    }
+
+    pub(crate) fn unseal(&self, sealed: &str) -> io::Result<String> {
+        let bytes = BASE64_STANDARD.decode(sealed).map_err(io::Error::other)?;
+        io::read_to_string(self.reader(&bytes[..])?)
+    }
+
+    fn reader(&self, input: impl Read) -> io::Result<impl Read> {
+        let keys = self.0.iter().map(|key| &**key as &dyn Identity);
+        let reader = Decryptor::new_buffered(BufReader::new(input)).and_then(|it| it.decrypt(keys));
+        reader.map_err(|error| match error {
+            _ if self.0.is_empty() => io::Error::other("no identity file is given"),
+            DecryptError::NoMatchingKeys => io::Error::other("the identity file has the wrong key"),
+            error => io::Error::other(error.to_string()),
+        })
+    }
+}
+
+async fn copy<W: Write>(mut from: impl Read, mut to: W) -> io::Result<W> {
+    while io::copy(&mut from.by_ref().take(STEP_BYTES), &mut to)? > 0 {
+        consume_budget().await;
+    }
+    Ok(to)
+}

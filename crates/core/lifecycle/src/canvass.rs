@@ -1,0 +1,280 @@
+//! What a member with the autopilot does if it cannot simply continue with its data.
+//!
+//! It asks all machines that it knows what they hold.
+//!
+//! | it holds | the answers | it |
+//! |---|---|---|
+//! | nothing | a cluster with a quorum lists its URL | takes that member's place |
+//! | | that cluster does not list it | is added as a learner |
+//! | | all founders answer, and a cluster lists it as a new voter | takes that place |
+//! | | all founders are empty, and no other machine has data | founds, if it is the first founder |
+//! | a member | the cluster lists that member | continues, with a repair |
+//! | | the autopilot has replaced it | sets its data aside |
+//! | | an operator has removed it | ends |
+//!
+//! In all other cases it waits. Only one founder draws the IDs, so two clusters cannot arise. That
+//! founder lists all founders as voters, so no write is acknowledged by one disk alone.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use raftlog::Identity;
+use serde::{Deserialize, Serialize};
+use state::Member;
+use units::{ClusterId, NodeId};
+
+use crate::facts::Membership;
+
+/// What a data directory holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holding {
+    /// No member.
+    Nothing,
+    /// An engine whose log is lost.
+    Engine,
+    /// The log of this member.
+    Log(Identity),
+}
+
+/// What a machine says about itself.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Presence {
+    /// It has no data.
+    Empty {
+        /// The member that it would be. The ID is 0.
+        member: Member,
+        /// The founders in its flags.
+        founders: Vec<String>,
+    },
+    /// It may have data, but cannot take in this member. The text describes it.
+    Occupied(String),
+    /// It runs a member.
+    Running(ClusterReport),
+}
+
+/// What a running member knows about its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct ClusterReport {
+    /// The cluster's ID.
+    pub cluster: u64,
+    /// Whether a quorum has just confirmed the rest.
+    pub has_quorum: bool,
+    /// Whether the member has the autopilot, and so adds other machines.
+    pub admits: bool,
+    /// The members.
+    pub members: Vec<Member>,
+    /// The former members that may return.
+    pub replaced: Vec<u64>,
+}
+
+/// The answers of one round.
+#[derive(Clone, Debug)]
+pub struct Canvass {
+    /// The peer URLs of this member.
+    pub urls: Vec<String>,
+    /// The sorted peer URLs of the founders.
+    pub founders: Vec<String>,
+    /// The answer at each address, or why there is none. This machine answers, too.
+    pub answers: Vec<(String, Result<Presence, String>)>,
+}
+
+/// What follows from a round.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Course {
+    Continue,
+    Enlist(String),
+    Found(Vec<Member>),
+    Retire,
+    SetAside,
+    TakePlace(Membership, NodeId),
+    /// The text says for what.
+    Wait(String),
+}
+
+impl Canvass {
+    pub(crate) fn decide(&self, holding: Holding) -> Course {
+        let current = || self.running().filter(|(_, report)| report.has_quorum);
+        let Some((address, report)) = current().max_by_key(|(_, report)| report.admits) else {
+            let course = (holding == Holding::Nothing).then(|| self.without_quorum()).flatten();
+            return course.unwrap_or_else(|| Course::Wait(self.missing(holding)));
+        };
+        let cluster = ClusterId(report.cluster);
+        if let Some((other, _)) = current().find(|(_, other)| other.cluster != cluster.0) {
+            return Course::Wait(format!("one cluster: {address} and {other} run different ones"));
+        }
+        match holding {
+            Holding::Nothing => match self.place_in(report) {
+                Some(own) => take_place(report, own),
+                None => Course::Enlist(address.clone()),
+            },
+            Holding::Engine => Course::SetAside,
+            Holding::Log(own) if own.cluster != cluster => Course::Wait(format!(
+                "cluster {}: {address} runs cluster {cluster}; to join that one, move this \
+                 member's data directory away",
+                own.cluster
+            )),
+            Holding::Log(own) if report.members.iter().any(|it| it.id == own.node.0) => {
+                Course::Continue
+            }
+            Holding::Log(own) if report.replaced.contains(&own.node.0) => Course::SetAside,
+            Holding::Log(_) => Course::Retire,
+        }
+    }
+
+    fn without_quorum(&self) -> Option<Course> {
+        let of_founders: Option<Vec<_>> = self.founders.iter().map(|url| self.at(url)).collect();
+        let of_founders = of_founders?;
+        // A founder that has just taken its place has no list yet.
+        let lists = || self.running().map(|(_, it)| it).filter(|it| !it.members.is_empty());
+        if let Some(report) = lists().next() {
+            // The first election needs this vote. A member that has run may have voted before.
+            let own = self.place_in(report).filter(|own| own.client_urls.is_empty())?;
+            let is_agreed = lists().all(|other| self.place_in(other) == Some(own))
+                && !of_founders.iter().any(|it| matches!(it, Presence::Occupied(_)));
+            return is_agreed.then(|| take_place(report, own));
+        }
+        let is_first = self.urls.contains(self.founders.first()?);
+        let founders = self.founders.iter().zip(of_founders).map(|(url, it)| self.founder(url, it));
+        let founders = founders.collect::<Result<_, _>>().ok()?;
+        (is_first && !self.has_seen_data()).then_some(Course::Found(founders))
+    }
+
+    /// The member that a founder would be, or what keeps it from founding.
+    fn founder(&self, url: &String, presence: &Presence) -> Result<Member, String> {
+        match presence {
+            Presence::Empty { founders, .. } if *founders != self.founders => {
+                Err("has other --autopilot-founders".into())
+            }
+            Presence::Empty { member, .. } if !member.peer_urls.contains(url) => {
+                Err(format!("advertises {} instead", member.peer_urls.join(",")))
+            }
+            Presence::Empty { member, .. } => Ok(member.clone()),
+            Presence::Occupied(what) => Err(what.clone()),
+            Presence::Running(report) => {
+                Err(format!("runs cluster {} without a quorum", ClusterId(report.cluster)))
+            }
+        }
+    }
+
+    /// What the member waits for, with each answer.
+    fn missing(&self, holding: Holding) -> String {
+        let describe = |(url, answer): &(String, Result<Presence, String>)| match answer {
+            Ok(Presence::Empty { .. }) if !self.founders.contains(url) => format!("{url} is empty"),
+            Ok(presence) => match self.founder(url, presence) {
+                Ok(_) => format!("{url} is empty"),
+                Err(what) => format!("{url} {what}"),
+            },
+            Err(why) => format!("{url} does not answer ({why})"),
+        };
+        let what = match self.founders.first() {
+            Some(first) if holding == Holding::Nothing && !self.has_seen_data() => {
+                format!("{first} to found the cluster, when all founders are empty")
+            }
+            _ => "a cluster with a quorum; if that is lost for good, restore a backup".into(),
+        };
+        format!("{what}: {}", self.answers.iter().map(describe).collect::<Vec<_>>().join("; "))
+    }
+
+    fn has_seen_data(&self) -> bool {
+        let mut answers = self.answers.iter().flat_map(|(_, answer)| answer);
+        answers.any(|presence| !matches!(presence, Presence::Empty { .. }))
+    }
+
+    fn at(&self, url: &str) -> Option<&Presence> {
+        self.answers.iter().find(|(address, _)| address == url)?.1.as_ref().ok()
+    }
+
+    fn running(&self) -> impl Iterator<Item = (&String, &ClusterReport)> {
+        self.answers.iter().filter_map(|(address, answer)| match answer {
+            Ok(Presence::Running(report)) => Some((address, report)),
+            _ => None,
+        })
+    }
+
+    fn place_in<'a>(&self, report: &'a ClusterReport) -> Option<&'a Member> {
+        report.members.iter().find(|it| it.peer_urls.iter().any(|url| self.urls.contains(url)))
+    }
+}
+
+fn take_place(report: &ClusterReport, own: &Member) -> Course {
+    let (cluster, members) = (ClusterId(report.cluster), report.members.clone());
+    Course::TakePlace(Membership { cluster, members }, NodeId(own.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+    use alloc::vec;
+
+    use super::*;
+
+    /// The round of machine `own`. A letter describes each machine from 1 on: `e`mpty, `s`ilent,
+    /// `o`ccupied, with other `f`ounders, or running a `n`ew cluster, one with a `q`uorum, or one
+    /// that has `l`ost it. The first three are the founders and the members.
+    fn round(own: u64, letters: &str) -> Canvass {
+        let founders: Vec<String> = (1..=3).map(|id| id.to_string()).collect();
+        let answer = |(id, letter): (u64, char)| {
+            let member = |id: u64| Member {
+                id,
+                peer_urls: vec![id.to_string()],
+                is_learner: false,
+                name: id.to_string(),
+                client_urls: "ql".contains(letter).then(|| id.to_string()).into_iter().collect(),
+            };
+            let (members, has_quorum) = ((1..=3).map(member).collect(), letter == 'q');
+            let answer = match letter {
+                'e' => Ok(Presence::Empty { member: member(id), founders: founders.clone() }),
+                'f' => Ok(Presence::Empty { member: member(id), founders: vec![] }),
+                's' => Err("timeout".into()),
+                'o' => Ok(Presence::Occupied("has data".into())),
+                _ => Ok(Presence::Running(ClusterReport {
+                    cluster: 7,
+                    has_quorum,
+                    admits: true,
+                    members,
+                    replaced: vec![8],
+                })),
+            };
+            (id.to_string(), answer)
+        };
+        let answers = (1..).zip(letters.chars()).map(answer).collect();
+        Canvass { urls: vec![own.to_string()], founders, answers }
+    }
+
+    #[test]
+    fn only_the_first_founder_founds_and_only_if_all_founders_are_empty() {
+        let (letters, mut founding) = (['e', 's', 'o', 'f', 'n', 'q', 'l'], Vec::new());
+        for number in 0..7_usize.pow(4) {
+            let word: String = [1, 7, 49, 343].iter().map(|it| letters[number / it % 7]).collect();
+            let founds =
+                |own: &u64| matches!(round(*own, &word).decide(Holding::Nothing), Course::Found(_));
+            founding.extend((1..=4).filter(founds).map(|own| format!("{own} {word}")));
+        }
+        assert_eq!(founding, ["1 eeee", "1 eees", "1 eeef"]);
+    }
+
+    #[test]
+    fn a_member_follows_only_a_quorum_or_a_complete_founding() {
+        let log = |node, cluster| {
+            Holding::Log(Identity { node: NodeId(node), cluster: ClusterId(cluster) })
+        };
+        for (own, letters, holding, expected) in [
+            (2, "nee", Holding::Nothing, "TakePlace"),
+            (2, "nes", Holding::Nothing, "Wait"),
+            (2, "nel", Holding::Nothing, "Wait"),
+            (2, "lee", Holding::Nothing, "Wait"),
+            (2, "qes", Holding::Nothing, "TakePlace"),
+            (4, "sqse", Holding::Nothing, "Enlist"),
+            (2, "qoq", log(2, 7), "Continue"),
+            (2, "qoq", log(8, 7), "SetAside"),
+            (2, "lol", log(8, 7), "Wait"),
+            (2, "qoq", log(8, 6), "Wait"),
+            (2, "qoq", log(9, 7), "Retire"),
+        ] {
+            let course = format!("{:?}", round(own, letters).decide(holding));
+            assert!(course.starts_with(expected), "{own} in {letters} with {holding:?}: {course}");
+        }
+    }
+}

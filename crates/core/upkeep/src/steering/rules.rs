@@ -1,0 +1,277 @@
+//! Which step a leader takes, given the health of the members.
+//!
+//! - A voter is removed only if the healthy voters are a quorum without it.
+//! - A dead voter is removed before a replica is promoted. In the other order, the quorum would rise
+//!   while a voter is missing.
+//! - The registry records a removal first. That tells it from an operator's, which is final.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use core::cmp::Reverse;
+
+use proto::autopilotpb::Registry;
+use state::{Member, Members};
+use units::{NodeId, Time};
+
+use crate::question::Candidacy;
+
+/// The rounds for which a voter must be healthy before its priority gives it the leadership.
+const PROVEN_ROUNDS: u32 = 5;
+
+/// The replaced members that are remembered. An earlier one counts as removed by an operator.
+const REPLACED_MAX: usize = 1_000;
+
+/// What the leader has seen of a member.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Health {
+    pub(super) candidacy: Candidacy,
+    /// For how many rounds it has answered, and has kept up with the log.
+    pub(super) good_rounds: u32,
+    pub(super) silent_since: Option<Time>,
+    /// Whether it has been silent for too long.
+    pub(super) is_dead: bool,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Step {
+    Record(Box<Registry>),
+    Remove(NodeId),
+    Transfer(NodeId),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Reason {
+    #[error("all members have the autopilot, so it keeps the present number of voters")]
+    Adopted,
+    #[error("the replica has been silent for --autopilot-replace-after")]
+    DeadReplica,
+    #[error("the voter has been silent for --autopilot-replace-after, and a replica is ready")]
+    DeadVoter,
+    #[error("the former leader is drained")]
+    Drained,
+    #[error("the former leader is about to be removed")]
+    Leaving,
+    #[error("it has a higher --leader-priority")]
+    Preferred,
+    #[error("an operator has removed a member, so its machine loses its certificates")]
+    Revoked,
+    #[error("the cluster has more voters than wanted")]
+    Surplus,
+    #[error("the member is not among the wanted ones")]
+    Unwanted,
+}
+
+/// All that a step depends on.
+pub(super) struct Situation<'a> {
+    pub(super) leader: NodeId,
+    /// Whether the leader may change the members.
+    pub(super) has_autopilot: bool,
+    pub(super) members: &'a Members,
+    pub(super) registry: &'a Registry,
+    pub(super) health: &'a BTreeMap<NodeId, Health>,
+}
+
+impl Situation<'_> {
+    pub(super) fn next_step(&self) -> Option<(Step, Reason)> {
+        let change = || self.revocation().or_else(|| self.adoption()).or_else(|| self.removal());
+        self.has_autopilot.then(change).flatten().or_else(|| self.hand_over())
+    }
+
+    pub(super) fn may_promote(&self, id: NodeId) -> bool {
+        self.vacancies() > 0 && self.members.current.get(&id).is_some_and(|it| self.is_spare(it))
+    }
+
+    fn revocation(&self) -> Option<(Step, Reason)> {
+        let is_barred = |id: u64| {
+            self.members.removed.contains(&NodeId(id)) && !self.registry.replaced.contains(&id)
+        };
+        let mut machines = self.registry.machines.iter();
+        let at = machines.position(|machine| !machine.is_revoked && is_barred(machine.member))?;
+        Some((self.record(|registry| registry.machines[at].is_revoked = true), Reason::Revoked))
+    }
+
+    fn adoption(&self) -> Option<(Step, Reason)> {
+        let is_ready = self.all().all(|member| self.health(member).candidacy.has_autopilot);
+        let voters = u32::try_from(self.members.voters()).ok()?;
+        (is_ready && self.registry.voters == 0)
+            .then(|| (self.record(|registry| registry.voters = voters), Reason::Adopted))
+    }
+
+    fn removal(&self) -> Option<(Step, Reason)> {
+        let (member, reason) = self.dispensable().filter(|_| self.registry.voters > 0)?;
+        let (id, health) = (NodeId(member.id), self.health(member));
+        let healthy = self.voters().filter(|it| it.id != id.0 && self.is_healthy(it)).count();
+        let keeps_quorum = member.is_learner || 2 * healthy >= self.members.voters();
+        // Without the autopilot, a running member would exit for good.
+        let can_return = health.candidacy.has_autopilot || health.silent_since.is_some();
+        if !keeps_quorum || !can_return {
+            return None;
+        }
+        if id == self.leader {
+            return Some((Step::Transfer(self.successor(|_| true)?), Reason::Leaving));
+        }
+        if self.registry.replaced.contains(&id.0) {
+            return Some((Step::Remove(id), reason));
+        }
+        let record = self.record(|registry| {
+            registry.replaced.drain(..registry.replaced.len().saturating_sub(REPLACED_MAX - 1));
+            registry.replaced.push(id.0);
+        });
+        Some((record, reason))
+    }
+
+    /// The member that should go first.
+    fn dispensable(&self) -> Option<(&Member, Reason)> {
+        let is_dead = |member: &&Member| self.health(member).is_dead;
+        let learners = || self.all().filter(|member| member.is_learner);
+        let has_spare = learners().filter(|it| self.is_spare(it)).count() > self.vacancies();
+        let dead = self.voters().find(is_dead).filter(|_| has_spare);
+        (self.surplus())
+            .or(dead.map(|voter| (voter, Reason::DeadVoter)))
+            .or(learners().find(|it| !self.is_wanted(it)).map(|it| (it, Reason::Unwanted)))
+            .or(learners().find(is_dead).map(|it| (it, Reason::DeadReplica)))
+    }
+
+    fn surplus(&self) -> Option<(&Member, Reason)> {
+        // An operator who has just added a voter is about to start it, and to remove another one.
+        let is_awaited = |voter: &Member| voter.name.is_empty() && !self.health(voter).is_dead;
+        if self.members.voters() <= self.registry.voters as usize || self.voters().any(is_awaited) {
+            return None;
+        }
+        // By this order of names, `etcdd-10` goes before `etcdd-9`.
+        let voter = self.voters().min_by_key(|voter| {
+            let (priority, name) = (self.health(voter).candidacy.priority, &voter.name);
+            (self.is_wanted(voter), self.is_healthy(voter), priority, Reverse((name.len(), name)))
+        })?;
+        Some((voter, if self.is_wanted(voter) { Reason::Surplus } else { Reason::Unwanted }))
+    }
+
+    fn hand_over(&self) -> Option<(Step, Reason)> {
+        if self.registry.drained.contains(&self.leader.0) {
+            return Some((Step::Transfer(self.successor(|_| true)?), Reason::Drained));
+        }
+        let own = self.health.get(&self.leader)?.candidacy.priority;
+        let claims = |Health { candidacy, good_rounds, .. }| {
+            candidacy.priority > own && !candidacy.yields && good_rounds >= PROVEN_ROUNDS
+        };
+        Some((Step::Transfer(self.successor(claims)?), Reason::Preferred))
+    }
+
+    fn successor(&self, fits: impl Fn(Health) -> bool) -> Option<NodeId> {
+        let others = self.voters().filter(|it| it.id != self.leader.0 && self.is_healthy(it));
+        let best = others.filter(|it| fits(self.health(it))).max_by_key(|voter| {
+            let Candidacy { priority, yields, .. } = self.health(voter).candidacy;
+            (self.is_wanted(voter), !yields, priority, Reverse(&voter.name))
+        });
+        best.map(|voter| NodeId(voter.id))
+    }
+
+    fn vacancies(&self) -> usize {
+        let present = self.voters().filter(|voter| self.is_wanted(voter)).count();
+        (self.registry.voters as usize).saturating_sub(present)
+    }
+
+    fn is_spare(&self, member: &Member) -> bool {
+        let Candidacy { has_autopilot, is_replica, .. } = self.health(member).candidacy;
+        let may_vote = has_autopilot && !is_replica && self.is_wanted(member);
+        member.is_learner && may_vote && self.is_healthy(member)
+    }
+
+    /// A drained member is about to stop, so no quorum may depend on it.
+    fn is_healthy(&self, member: &Member) -> bool {
+        self.health(member).good_rounds > 0 && !self.registry.drained.contains(&member.id)
+    }
+
+    /// A member has no name until it has started.
+    fn is_wanted(&self, member: &Member) -> bool {
+        member.name.is_empty() || self.registry.wants(&member.name)
+    }
+
+    fn health(&self, member: &Member) -> Health {
+        self.health.get(&NodeId(member.id)).copied().unwrap_or_default()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Member> {
+        self.members.current.values()
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.all().filter(|member| !member.is_learner)
+    }
+
+    fn record(&self, change: impl FnOnce(&mut Registry)) -> Step {
+        let mut registry = Box::new(self.registry.clone());
+        change(&mut registry);
+        Step::Record(registry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::{String, ToString};
+    use alloc::{format, vec};
+
+    use super::*;
+
+    /// The step of the leader 1. A word describes a member: `v`oter or `l`earner, and `s`ilent,
+    /// `d`ead, `u`nwanted, d`r`ained, `p`referred, `y`ielding, or `m`anual (without the autopilot).
+    fn step(voters: u32, words: &str) -> String {
+        let (mut members, mut health) = (Members::default(), BTreeMap::new());
+        let mut registry = proto::message!(Registry { voters: voters, replaced: (1..9).collect() });
+        for (id, word) in (1..).zip(words.split(' ')) {
+            let (name, has) = (format!("m{id}"), |letter: char| word.contains(letter));
+            registry.names.extend((!has('u')).then(|| name.clone()));
+            registry.drained.extend(has('r').then_some(id));
+            let member =
+                Member { id, name, is_learner: has('l'), peer_urls: vec![], client_urls: vec![] };
+            members.current.insert(NodeId(id), member);
+            let silent_since = (has('s') || has('d')).then_some(Time::ZERO);
+            let (has_autopilot, priority) = (!has('m'), has('p').into());
+            let candidacy =
+                Candidacy { has_autopilot, is_replica: false, priority, yields: has('y') };
+            let good_rounds = silent_since.map_or(PROVEN_ROUNDS, |_| 0);
+            health.insert(
+                NodeId(id),
+                Health { candidacy, good_rounds, silent_since, is_dead: has('d') },
+            );
+        }
+        let (members, registry, health) = (&members, &registry, &health);
+        let situation =
+            Situation { leader: NodeId(1), has_autopilot: true, members, registry, health };
+        let promoted = members.current.keys().find(|id| situation.may_promote(**id));
+        match situation.next_step() {
+            Some((Step::Record(registry), _)) => format!("want {}", registry.voters),
+            Some((Step::Remove(id), _)) => format!("remove {id}"),
+            Some((Step::Transfer(id), _)) => format!("transfer {id}"),
+            None => promoted.map_or("wait".to_string(), |id| format!("promote {id}")),
+        }
+    }
+
+    #[test]
+    fn a_leader_takes_the_step_that_keeps_the_quorum() {
+        for (voters, members, expected) in [
+            (0, "v v vm l", "wait"),
+            (0, "v v v l", "want 3"),
+            (3, "v v v l", "wait"),
+            (3, "v v vs l", "wait"),
+            (3, "v v vd", "wait"),
+            (3, "v v vd ls", "wait"),
+            (3, "v v vd l", "remove 3"),
+            (3, "v vr vd l", "wait"),
+            (5, "v v v vd l", "promote 5"),
+            (3, "v v v ld", "remove 4"),
+            (3, "v v v v v", "remove 5"),
+            (3, "v vs v v v", "remove 2"),
+            (3, "v v v vm", "wait"),
+            (3, "v vs vs vu vu", "wait"),
+            (3, "vu v v v", "transfer 2"),
+            (3, "v v vu", "wait"),
+            (3, "v v vu l", "promote 4"),
+            (3, "v v vp", "transfer 3"),
+            (3, "v vps vpy", "wait"),
+            (3, "vr vs v", "transfer 3"),
+        ] {
+            assert_eq!(step(voters, members), expected, "{voters} voters of {members}");
+        }
+    }
+}

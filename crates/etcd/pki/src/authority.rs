@@ -1,0 +1,230 @@
+//! Signs certificates.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
+    SignatureAlgorithm, date_time_ymd,
+};
+use serde::{Deserialize, Serialize};
+use x509_cert::der::{Decode, Encode, Tag, Tagged};
+use x509_cert::ext::pkix::{self, SubjectKeyIdentifier};
+use x509_cert::{Certificate, TbsCertificate};
+
+use crate::error::Error;
+use crate::token::{hash, new_secret, serial_of, unhex};
+
+/// The life of an authority, and the longest of any certificate. It outlasts a cluster, because
+/// authorities are not renewed.
+const LIFE_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);
+
+/// A certificate is valid from this long before it is signed, because clocks differ.
+const BACKDATED: Duration = Duration::from_secs(3_600);
+
+/// The length of an uncompressed point on the curve P-256.
+const POINT_BYTES: usize = 65;
+
+/// A certificate that can sign others, and its key.
+#[derive(Clone, Deserialize, Serialize)]
+pub struct Authority {
+    /// In PEM.
+    pub certificate: String,
+    pub(crate) key: String,
+}
+
+/// A private key on the curve P-256.
+pub struct Key(KeyPair);
+
+/// For what a certificate can be used.
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    /// To connect.
+    Client,
+    /// To accept connections.
+    Server,
+    /// For both.
+    Peer,
+}
+
+/// What a certificate says.
+#[derive(Clone, Copy)]
+pub struct Subject<'a> {
+    /// The common name. For a client, it is the user.
+    pub name: &'a str,
+    /// The hosts and addresses.
+    pub hosts: &'a [&'a str],
+    /// For what it can be used.
+    pub purpose: Purpose,
+    /// The result of [`serial_of`].
+    pub serial: &'a str,
+    /// For how long it is valid.
+    pub life: Duration,
+}
+
+struct Point<'a>(&'a [u8]);
+
+impl Key {
+    /// A new key.
+    pub fn generate() -> Result<Self, Error> {
+        Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
+    }
+
+    /// The public key, for [`Authority::sign`].
+    #[must_use]
+    pub fn public(&self) -> Vec<u8> {
+        self.0.der_bytes().to_vec()
+    }
+
+    /// The private key in PEM.
+    #[must_use]
+    pub fn reveal(&self) -> String {
+        self.0.serialize_pem()
+    }
+}
+
+impl Authority {
+    /// A new authority. Its name gets a random part, so that errors tell clusters apart.
+    pub fn generate(name: &str) -> Result<Self, Error> {
+        let mut params = params(&format!("{name} {:.8}", new_secret()), &[], LIFE_MAX)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = Key::generate()?;
+        Ok(Self { certificate: params.self_signed(&key.0)?.pem(), key: key.reveal() })
+    }
+
+    /// An existing authority, from the PEM of its certificate and of its key. Fails unless it can
+    /// sign.
+    pub fn adopt(certificate: &str, key: &str) -> Result<Self, Error> {
+        let block = |text: &str, tag: &str| {
+            let blocks = pem::parse_many(text).unwrap_or_default();
+            let found = blocks.iter().find(|block| block.tag().ends_with(tag));
+            found
+                .map(pem::encode)
+                .ok_or_else(|| Error(format!("the authority has no {tag} in PEM")))
+        };
+        let this = Self {
+            certificate: block(certificate, "CERTIFICATE")?,
+            key: block(key, "PRIVATE KEY")?,
+        };
+        let (own, refused) = (parse(&this.certificate)?, |why: &str| Err(Error(why.to_owned())));
+        if !matches!(own.get::<pkix::BasicConstraints>(), Ok(Some((_, it))) if it.ca) {
+            return refused("the authority's certificate may not sign others: it lacks CA:TRUE");
+        }
+        if own.validity.not_after.to_system_time() < SystemTime::now() {
+            return refused("the authority's certificate has expired");
+        }
+        if own.subject_public_key_info.subject_public_key.raw_bytes() != this.key()?.der_bytes() {
+            return refused("the authority's key does not match its certificate");
+        }
+        let (serial, purpose) = (&serial_of(&new_secret()), Purpose::Client);
+        let subject = Subject { name: "test", hosts: &[], purpose, serial, life: Duration::ZERO };
+        if parse(&this.sign(subject, &Key::generate()?.public())?)?.issuer != own.subject {
+            return refused(
+                "the authority's name repeats an attribute, or has an unusual encoding",
+            );
+        }
+        Ok(this)
+    }
+
+    /// The hash of the public key in a PEM text with exactly one certificate.
+    pub fn fingerprint(certificate: &str) -> Result<String, Error> {
+        let key = parse(certificate)?.subject_public_key_info.to_der();
+        key.map(hash).map_err(|error| Error(error.to_string()))
+    }
+
+    /// Makes a certificate in PEM for a [public key](Key::public).
+    pub fn sign(&self, subject: Subject<'_>, public_key: &[u8]) -> Result<String, Error> {
+        if public_key.len() != POINT_BYTES {
+            return Err(Error("the public key is not a point on the curve P-256".to_owned()));
+        }
+        let mut params = params(subject.name, subject.hosts, subject.life)?;
+        let serial = unhex(subject.serial).ok_or_else(|| Error("bad serial number".to_owned()))?;
+        params.serial_number = Some(serial.into());
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = match subject.purpose {
+            Purpose::Client => vec![ClientAuth],
+            Purpose::Server => vec![ServerAuth],
+            Purpose::Peer => vec![ServerAuth, ClientAuth],
+        };
+        let (own, mut issuer) = (parse(&self.certificate)?, CertificateParams::default());
+        issuer.distinguished_name = name_of(&own)?;
+        if let Ok(Some((_, SubjectKeyIdentifier(id)))) = own.get() {
+            issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.into_bytes());
+            params.use_authority_key_identifier_extension = true;
+        }
+        Ok(params.signed_by(&Point(public_key), &Issuer::new(issuer, self.key()?))?.pem())
+    }
+
+    fn key(&self) -> Result<KeyPair, Error> {
+        let why = "the authority's key cannot be read; it must have no passphrase";
+        KeyPair::from_pem(&self.key).map_err(|_| Error(why.to_owned()))
+    }
+}
+
+impl PublicKeyData for Point<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &PKCS_ECDSA_P256_SHA256
+    }
+}
+
+fn params(name: &str, hosts: &[&str], life: Duration) -> Result<CertificateParams, Error> {
+    if life > LIFE_MAX {
+        return Err(Error("a certificate can be valid for at most 50 years".to_owned()));
+    }
+    let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().map(|&it| it.to_owned())))?;
+    params.distinguished_name.push(DnType::CommonName, name);
+    let now = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap_or_default();
+    (params.not_before, params.not_after) = (now - BACKDATED, now + life);
+    Ok(params)
+}
+
+/// A second certificate in the text would be trusted, although no fingerprint covers it.
+fn parse(text: &str) -> Result<TbsCertificate, Error> {
+    let block = pem::parse(text).ok().filter(|_| text.matches("BEGIN ").count() == 1);
+    let block = block.filter(|block| tls::has_valid_lengths(block.contents()));
+    let certificate = block.and_then(|block| Certificate::from_der(block.contents()).ok());
+    let why = "the authority's certificate is malformed";
+    Ok(certificate.ok_or_else(|| Error(why.to_owned()))?.tbs_certificate)
+}
+
+/// Go compares names by their bytes, so the kinds of strings are kept.
+fn name_of(certificate: &TbsCertificate) -> Result<DistinguishedName, Error> {
+    let mut name = DistinguishedName::new();
+    for attribute in certificate.subject.0.iter().flat_map(|set| set.0.iter()) {
+        let text = String::from_utf8_lossy(attribute.value.value()).into_owned();
+        let value = match attribute.value.tag() {
+            Tag::PrintableString => DnValue::PrintableString(text.try_into()?),
+            Tag::Ia5String => DnValue::Ia5String(text.try_into()?),
+            _ => DnValue::Utf8String(text),
+        };
+        name.push(DnType::CustomDnType(attribute.oid.arcs().map(u64::from).collect()), value);
+    }
+    Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_authority_is_adopted_only_with_its_own_key() {
+        let [one, other] = ["one", "other"].map(|name| Authority::generate(name).unwrap());
+        let both = format!("{}{}", one.key, one.certificate).replace('\n', "\r\n");
+        assert!(!Authority::adopt(&both, &both).unwrap().certificate.contains("KEY"));
+        let refused = Authority::adopt(&one.certificate, &other.key).err().unwrap();
+        assert!(refused.to_string().contains("does not match"));
+    }
+
+    #[test]
+    fn two_certificates_have_no_fingerprint() {
+        let [one, other] = ["one", "other"].map(|it| Authority::generate(it).unwrap().certificate);
+        assert_ne!(Authority::fingerprint(&one).unwrap(), Authority::fingerprint(&other).unwrap());
+        assert!(Authority::fingerprint(&(one + &other)).is_err());
+    }
+}

@@ -1,0 +1,114 @@
+//! Small private files, and the files of variables that systemd and shells read.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use crate::error::Error;
+
+/// The characters that have a meaning within double quotes.
+const SPECIAL: [char; 4] = ['\\', '"', '$', '`'];
+
+/// The values of variables, by their names.
+pub type Variables = BTreeMap<String, String>;
+
+/// Durably creates a directory that only its owner can enter, unless it exists.
+pub fn make_directory(path: &Path) -> Result<(), Error> {
+    (path.parent().map_or(Ok(()), fs::create_dir_all))
+        .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(path))
+        .and_then(|()| home::sync_ancestors(path))
+        .map_err(Error::file("create", path))
+}
+
+/// The text of a file.
+pub fn read(path: &Path) -> Result<String, Error> {
+    fs::read_to_string(path).map_err(Error::file("read", path))
+}
+
+/// Replaces a file atomically and durably. Only its owner can read it.
+pub fn write(path: &Path, text: &str) -> Result<(), Error> {
+    if path.metadata().is_ok_and(|old| !old.is_file()) {
+        return Err(Error(format!("{} is not a regular file", path.display())));
+    }
+    let pending = path.with_added_extension("part");
+    remove(&pending)?;
+    let replace = || {
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&pending)?;
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;
+        fs::rename(&pending, path)?;
+        std::path::absolute(path)?.parent().map_or(Ok(()), home::sync_names)
+    };
+    replace().map_err(Error::file("write", path))
+}
+
+/// Removes a file if it exists.
+pub(crate) fn remove(path: &Path) -> Result<(), Error> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(Error::file("remove", path)),
+    }
+}
+
+/// Writes a comment, and a line `NAME="value"` for each variable.
+pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Result<(), Error> {
+    let mut text = format!("# {comment}\n");
+    for (name, value) in variables {
+        if name.contains(char::is_control) || value.contains(char::is_control) {
+            return Err(Error(format!("{name:?} must not contain control characters")));
+        }
+        let value =
+            SPECIAL.iter().fold(value.clone(), |it, one| it.replace(*one, &format!("\\{one}")));
+        text += &format!("{name}=\"{value}\"\n");
+    }
+    write(path, &text)
+}
+
+/// Reads lines `NAME=value`, with or without quotes and `export`.
+pub fn read_variables(path: &Path) -> Result<Variables, Error> {
+    let (text, mut variables) = (read(path)?, Variables::new());
+    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+        if line.is_empty() || line.starts_with(['#', ';']) {
+            continue;
+        }
+        let pair = line.trim_start_matches("export ").split_once('=');
+        let pair =
+            pair.and_then(|(name, value)| Some((name.trim().into(), unquote(value.trim())?)));
+        let malformed = || Error(format!("{}:{number}: expected NAME=\"value\"", path.display()));
+        variables.extend([pair.ok_or_else(malformed)?]);
+    }
+    Ok(variables)
+}
+
+fn unquote(value: &str) -> Option<String> {
+    if let Some(rest) = value.strip_prefix('\'') {
+        return rest.strip_suffix('\'').map(str::to_owned);
+    }
+    let Some(rest) = value.strip_prefix('"') else { return Some(value.to_owned()) };
+    let (mut rest, mut text) = (rest.strip_suffix('"')?.chars().peekable(), String::new());
+    while let Some(one) = rest.next() {
+        text.push(rest.next_if(|next| one == '\\' && SPECIAL.contains(next)).unwrap_or(one));
+    }
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_stay_text_and_edited_files_are_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, mut random) = (folder.path().join("conf"), fastrand::Rng::with_seed(1));
+        let mut value =
+            || (0..6).filter_map(|_| random.choice(b"\\\"$`' #=a")).map(|it| *it as char).collect();
+        let variables: Variables = (0..500).map(|number| (format!("V{number}"), value())).collect();
+        write_variables(&path, "a=b", &variables).unwrap();
+        assert_eq!(read_variables(&path).unwrap(), variables);
+        write(&path, "\u{feff}A = 1\r\n\r\n\texport B='2'\r\n").unwrap();
+        assert_eq!(Vec::from_iter(read_variables(&path).unwrap().into_values()), ["1", "2"]);
+        write(&path, "A=1\nB=\"2").unwrap();
+        assert!(read_variables(&path).unwrap_err().to_string().contains("conf:2"));
+    }
+}

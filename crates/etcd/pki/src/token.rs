@@ -1,0 +1,108 @@
+//! Secrets, and the token with which a machine joins.
+
+use std::str::FromStr;
+
+use aws_lc_rs::{digest, rand};
+use urls::Url;
+
+use crate::error::Error;
+
+/// The random bytes of a secret. No search finds that many, so a fast hash protects them.
+const SECRET_BYTES: usize = 16;
+
+/// What a machine needs to join: `SECRET.AUTHORITY@HOST:PORT,HOST:PORT`.
+pub struct Token {
+    /// It proves that an operator has invited the machine.
+    pub secret: String,
+    /// The [fingerprint](crate::Authority::fingerprint) of the peers' authority.
+    pub authority: String,
+    /// The peer URLs of some members.
+    pub peers: Vec<Url>,
+}
+
+impl Token {
+    /// The text, with the secret.
+    #[must_use]
+    pub fn reveal(&self) -> String {
+        let addresses: Vec<String> = self.peers.iter().map(Url::address).collect();
+        format!("{}.{}@{}", self.secret, self.authority, addresses.join(","))
+    }
+}
+
+impl FromStr for Token {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let parse = || {
+            let text = text.trim_start_matches('\u{feff}').trim().trim_matches(['"', '\'']);
+            let (secret, rest) = text.split_once('.')?;
+            let (authority, addresses) = rest.split_once('@')?;
+            let has_bytes =
+                |text: &str, bytes: usize| unhex(text).is_some_and(|it| it.len() == bytes);
+            let peers =
+                addresses.split(',').map(|address| format!("https://{address}").parse().ok());
+            let peers = peers.collect::<Option<_>>()?;
+            (has_bytes(secret, SECRET_BYTES) && has_bytes(authority, digest::SHA256_OUTPUT_LEN))
+                .then(|| Self { secret: secret.into(), authority: authority.into(), peers })
+        };
+        let why = "the token is malformed or cut off; `etcdctl token create` prints a new one";
+        parse().ok_or_else(|| Error(why.to_owned()))
+    }
+}
+
+/// A random text.
+///
+/// # Panics
+///
+/// When the system has no entropy.
+#[must_use]
+pub fn new_secret() -> String {
+    let mut bytes = [0; SECRET_BYTES];
+    rand::fill(&mut bytes).expect("the system has entropy");
+    hex(&bytes)
+}
+
+/// The SHA-256 of a secret or a key, in hexadecimal.
+pub fn hash(bytes: impl AsRef<[u8]>) -> String {
+    hex(digest::digest(&digest::SHA256, bytes.as_ref()).as_ref())
+}
+
+/// A serial number from random hexadecimal digits. It is positive, and has no leading zero.
+#[must_use]
+pub fn serial_of(digits: &str) -> String {
+    format!("4{digits:.31}")
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {
+    (0..text.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_survives_files_and_a_damaged_one_is_not_shown() {
+        let secret = &hash("secret")[..2 * SECRET_BYTES];
+        let text = format!("{secret}.{}@a.example:2380,[::1]:1", hash("key"));
+        for saved in [text.clone(), format!("\u{feff}{text}\r\n"), format!(" \"{text}\"\n")] {
+            assert_eq!(saved.parse::<Token>().unwrap().reveal(), text);
+        }
+        let mut random = fastrand::Rng::with_seed(1);
+        for _ in 0..2_000 {
+            let (mut damaged, at) = (text.clone(), random.usize(..text.len()));
+            damaged.replace_range(at..=at, &random.char(..'\u{200}').to_string());
+            match damaged.parse::<Token>() {
+                Ok(token) => assert_eq!(token.secret.len(), secret.len()),
+                Err(error) => assert!(!error.to_string().contains(&secret[..8])),
+            }
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The target of backups, and the threads that use it.
+
+use std::thread;
+
+use backup::{BucketOptions, Identities, Recipients, Store};
+use config::BackupConfig;
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
+
+/// Checks the flags, without any access to the target.
+///
+/// # Errors
+///
+/// When the target or a recipient is malformed.
+pub fn check(config: &BackupConfig) -> Result<(), String> {
+    open(config).map(drop)
+}
+
+/// The target, without private keys.
+///
+/// # Errors
+///
+/// As [`check`].
+pub fn open(config: &BackupConfig) -> Result<Store, String> {
+    let store = match config.target.split_once("://") {
+        Some((scheme, location)) => Store::in_bucket(scheme, location, &BucketOptions::from_env())?,
+        None => Store::directory(config.target.clone().into()),
+    };
+    Ok(store.with_recipients(Recipients::parse(&config.recipients)?))
+}
+
+/// The target, with the keys in the identity file.
+///
+/// # Errors
+///
+/// As [`check`], and when that file cannot be read.
+pub fn open_to_restore(config: &BackupConfig) -> Result<Store, String> {
+    let identities = config.identity_file.as_deref().map(Identities::read).transpose()?;
+    Ok(open(config)?.with_identities(identities.unwrap_or_default()))
+}
+
+/// Runs work on a new thread. If this future is dropped, the work is dropped when it next waits.
+pub(super) async fn apart<T: Send + 'static>(
+    work: impl AsyncFnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let (mut sender, result) = oneshot::channel();
+    let run = move || {
+        let done = match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime.block_on(async {
+                tokio::select! {
+                    done = work() => done,
+                    () = sender.closed() => Err("cancelled".to_owned()),
+                }
+            }),
+            Err(error) => Err(error.to_string()),
+        };
+        // The receiver is gone if the work was cancelled.
+        drop(sender.send(done));
+    };
+    thread::Builder::new().name("backups".into()).spawn(run).map_err(|error| error.to_string())?;
+    result.await.map_err(|_| "the thread for backups has failed")?
+}
+
+/// Replaces a directory with an empty one. A member that was killed leaves files in it.
+pub(super) fn clear(directory: &std::path::Path) -> Result<(), String> {
+    if directory.exists() {
+        let removed = std::fs::remove_dir_all(directory);
+        removed.map_err(|error| format!("cannot remove {}: {error}", directory.display()))?;
+    }
+    Ok(pki::make_directory(directory)?)
+}

@@ -1,0 +1,87 @@
+//! Prepares a member for its stop. The registry lists it, so its API sends clients away, and its
+//! upkeep hands the leadership over. Two drains cannot both count on each other's member.
+
+use host::Incident;
+use state::{Members, Refusal};
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+use tracing::{info, warn};
+use units::NodeId;
+use upkeep::question::{Answer, ProbeReport, Question};
+
+use crate::pilot::Pilot;
+
+/// How often the members are asked before a drain is refused. A single late probe is usual.
+const ROUNDS: usize = 3;
+
+/// Ends the drain of a member that has just started.
+pub fn end_own_drain(pilot: Pilot) -> impl Future<Output = ()> {
+    let own = pilot.handle.identity().node;
+    let is_drained = pilot.cluster().0.drained.contains(&own.0);
+    async move {
+        while is_drained && let Err(status) = undo(&pilot, own).await {
+            warn!("error" = status.message(), "failed to end this member's drain");
+            sleep(pilot.config.request_timeout()).await;
+        }
+    }
+}
+
+pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
+    if pilot.config.cluster.journal.is_some() {
+        return Err(Status::unimplemented(
+            "not supported with a journal: any member can be stopped",
+        ));
+    }
+    for round in 1..=ROUNDS {
+        match mark(pilot, id).await? {
+            Ok(()) => break,
+            Err(why) if round == ROUNDS => return Err(Status::failed_precondition(why)),
+            Err(_) => sleep(pilot.config.election_timeout / 2).await,
+        }
+    }
+    info!("member-id" = %id, "draining a member");
+    pilot.handle.note(&Incident::Drained(id), "an operator requested it");
+    let mut leading = pilot.handle.watch_leading();
+    let moved = leading.wait_for(|seen| seen.leadership.leader.is_some_and(|leader| leader != id));
+    if timeout(pilot.config.request_timeout(), moved).await.is_err() {
+        return Err(Status::aborted(format!("member {id} is drained, but still leads; try again")));
+    }
+    // The member notices its drain at its next probe, and then ends the streams of its clients.
+    sleep(pilot.config.election_timeout).await;
+    Ok(())
+}
+
+pub(crate) async fn undo(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
+    let undone = pilot.change(|registry, members| {
+        registry.drained.retain(|drained| *drained != id.0);
+        check_member(members, id)
+    });
+    undone.await
+}
+
+/// The inner error says that the other voters would be no quorum.
+async fn mark(pilot: &Pilot, id: NodeId) -> Result<Result<(), String>, Status> {
+    let mut answers = pilot.ask_all(Question::Probe(())).await;
+    answers.retain(|_, answer| *answer != Answer::Probe(ProbeReport::Late.into()));
+    let marked = pilot.change(|registry, members| {
+        check_member(members, id)?;
+        let remains =
+            |it: NodeId| it != id && answers.contains_key(&it) && !registry.drained.contains(&it.0);
+        if !members.is_majority(remains) {
+            let voters = members.current.iter().filter(|(_, member)| !member.is_learner);
+            return Ok(Err(format!(
+                "stopping member {id} would cost the quorum: of {} voters, only {} would serve",
+                members.voters(),
+                voters.filter(|(id, _)| remains(**id)).count()
+            )));
+        }
+        registry.drained.retain(|it| *it != id.0 && members.current.contains_key(&NodeId(*it)));
+        registry.drained.push(id.0);
+        Ok(Ok(()))
+    });
+    marked.await
+}
+
+fn check_member(members: &Members, id: NodeId) -> Result<(), Status> {
+    members.current.get(&id).map(drop).ok_or_else(|| api::status_of(Refusal::MemberNotFound.into()))
+}

@@ -1,0 +1,263 @@
+//! How a machine gets certificates. It has none yet, or only expired ones, so it connects to the
+//! peer port as a guest. Guests reach only the pages of this module.
+//!
+//! 1. The machine fetches the certificate of the peers' authority, and compares its key with the
+//!    token. It sends nothing on this connection, whose server is not verified.
+//! 2. It connects again, and verifies the server by that authority. It sends its credential and new
+//!    public keys, and at the first time the token's secret.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::routing::{get, put};
+use futures_util::future::join_all;
+use pki::{Authority, Credential, Issued, MachineDir, MachineKeys, PublicKeys};
+use proto::autopilotpb::{Machine, Registry};
+use serde::{Deserialize, Serialize};
+use state::Members;
+use tls::Connector;
+use tonic::{Code, Status};
+use tracing::{info, warn};
+use units::NodeId;
+use urls::Url;
+
+use crate::exchange::{Contact, answer, json, request};
+use crate::pilot::{Pilot, from_now};
+
+/// The application protocol that a guest offers. It is HTTP/1.1.
+pub const GUEST_PROTOCOL: &[u8] = b"etcdd-join";
+
+const GREETING_PATH: &str = "/authority";
+const CERTIFICATES_PATH: &str = "/certificates";
+
+/// How long a connection may take. This allows for one lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long an answer may take. It covers a proposal during an election.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// What a member tells any guest.
+#[derive(Deserialize, Serialize)]
+pub struct Greeting {
+    /// The certificate of the peers' authority.
+    pub authority: String,
+    /// Whether its cluster works.
+    pub has_quorum: bool,
+}
+
+/// Why a machine gets no certificates.
+#[derive(Debug, thiserror::Error)]
+pub enum EnrolmentError {
+    /// Another attempt would fail in the same way. The cluster has stored nothing.
+    #[error("{0}")]
+    Refused(String),
+    /// The credential has ended.
+    #[error("this machine was removed from its cluster, and its credential is revoked")]
+    Revoked,
+    /// No voter with a quorum has answered.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+#[derive(Deserialize, Serialize)]
+struct Application {
+    credential: Credential,
+    token_secret: Option<String>,
+    keys: PublicKeys,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Grant {
+    issued: Issued,
+    peers: Vec<String>,
+    flags: BTreeMap<String, String>,
+}
+
+impl From<pki::Error> for EnrolmentError {
+    fn from(error: pki::Error) -> Self {
+        Self::Unavailable(error.into())
+    }
+}
+
+/// The first step. Returns a member with this authority, if possible one with a quorum.
+///
+/// # Errors
+///
+/// When no server has this authority.
+pub async fn greet(peers: &[Url], fingerprint: &str) -> Result<(Url, Greeting), EnrolmentError> {
+    let connector = &connector(None);
+    let ask =
+        |url| async move { contact(connector, url).send::<Greeting>(GREETING_PATH, None).await };
+    let (mut found, mut failures, mut strangers) = (Vec::new(), Vec::new(), 0);
+    for (url, answer) in peers.iter().zip(join_all(peers.iter().map(ask)).await) {
+        match answer {
+            Ok(Ok(it))
+                if Authority::fingerprint(&it.authority).is_ok_and(|it| it == fingerprint) =>
+            {
+                found.push((url.clone(), it));
+            }
+            Ok(_) => {
+                strangers += 1;
+                failures.push(format!("{url} does not have the authority that the token names"));
+            }
+            Err(why) => failures.push(format!("{url}: {why}")),
+        }
+    }
+    let error = if strangers == peers.len() {
+        EnrolmentError::Refused
+    } else {
+        EnrolmentError::Unavailable
+    };
+    found.into_iter().max_by_key(|(_, it)| it.has_quorum).ok_or_else(|| error(failures.join("; ")))
+}
+
+/// The second step. The directory must have the credential and the peers' authority. Stores the
+/// certificates, and returns the flags that all machines share.
+///
+/// # Errors
+///
+/// When none of the peers issues certificates.
+pub async fn apply(
+    directory: &MachineDir,
+    peers: &[Url],
+    token_secret: Option<&str>,
+) -> Result<BTreeMap<String, String>, EnrolmentError> {
+    let (keys, credential) = (MachineKeys::generate()?, directory.credential()?);
+    let token_secret = token_secret.map(str::to_owned);
+    let body = json(&Application { credential, token_secret, keys: keys.public() });
+    let connector = connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
+    let mut failures = Vec::new();
+    for url in peers.iter().filter(|url| url.is_secure()) {
+        let why = match contact(&connector, url).send(CERTIFICATES_PATH, Some(body.clone())).await {
+            Ok(Ok(Grant { issued, peers, flags })) => {
+                directory.set_peers(&peers)?;
+                directory.install(&keys, &issued)?;
+                return Ok(flags);
+            }
+            Ok(Err(status)) => match status.code() {
+                Code::PermissionDenied => return Err(EnrolmentError::Revoked),
+                Code::Unauthenticated | Code::AlreadyExists | Code::InvalidArgument => {
+                    return Err(EnrolmentError::Refused(status.message().to_owned()));
+                }
+                _ => status.message().to_owned(),
+            },
+            Err(why) => why,
+        };
+        failures.push(format!("{url}: {why}"));
+    }
+    Err(EnrolmentError::Unavailable(failures.join("; ")))
+}
+
+/// The pages for guests.
+pub fn pages(pilot: &Pilot) -> Router {
+    let greet = async |State(pilot): State<Pilot>| answer(greeting(&pilot).await);
+    let issue = async |State(pilot): State<Pilot>, body: Body| answer(grant(&pilot, body).await);
+    let pages = Router::new().route(GREETING_PATH, get(greet)).route(CERTIFICATES_PATH, put(issue));
+    pages.with_state(pilot.clone())
+}
+
+/// Lists a machine, unless it is listed. It succeeds any other one with its URL.
+pub fn register(registry: &mut Registry, credential: &Credential) {
+    let hash = pki::hash(&credential.secret);
+    if registry.machines.iter().any(|machine| machine.hash == hash) {
+        return;
+    }
+    let (name, peer_url) = (credential.name.clone(), credential.peer_url.clone());
+    for former in &mut registry.machines {
+        former.is_revoked |= former.peer_url == peer_url;
+    }
+    registry.machines.push(proto::message!(Machine { hash: hash, name: name, peer_url: peer_url }));
+}
+
+/// The removal of a member by an operator ends its credential at once.
+pub(crate) fn is_valid(machine: &Machine, registry: &Registry, members: &Members) -> bool {
+    let is_removed = members.removed.contains(&NodeId(machine.member));
+    !machine.is_revoked && (!is_removed || registry.replaced.contains(&machine.member))
+}
+
+async fn greeting(pilot: &Pilot) -> Result<Greeting, Status> {
+    let authority = pki::read(&pilot.machine_dir()?.file(MachineDir::PEER_AUTHORITY));
+    Ok(Greeting {
+        authority: authority.map_err(Status::internal)?,
+        has_quorum: pilot.has_quorum().await,
+    })
+}
+
+async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
+    let application: Application = request(body).await?;
+    let (Application { credential, keys, .. }, authorities) = (&application, pilot.authorities()?);
+    if !pilot.has_quorum().await {
+        return Err(Status::unavailable("this member reaches no quorum"));
+    }
+    let life = pilot.config.cluster.autopilot.certificate_life;
+    let granted = pilot.change(|registry, members| {
+        check(pilot, &application, registry, members)?;
+        let issued = authorities.issue(credential, keys, life).map_err(Status::invalid_argument)?;
+        register(registry, credential);
+        let mut voters = members.current.values().filter(|member| !member.is_learner);
+        let is_voter = voters.any(|voter| voter.peer_urls.contains(&credential.peer_url));
+        Ok((if is_voter { issued } else { issued.without_keys() }, registry.flags.clone()))
+    });
+    let (issued, flags) = granted.await.inspect_err(|status| {
+        warn!("name" = credential.name, "error" = status.message(), "refused a machine");
+    })?;
+    info!("name" = credential.name, "signed the certificates of a machine");
+    Ok(Grant { issued, peers: pilot.peer_urls(), flags })
+}
+
+fn check(
+    pilot: &Pilot,
+    application: &Application,
+    registry: &Registry,
+    members: &Members,
+) -> Result<(), Status> {
+    let Credential { secret, name, peer_url } = &application.credential;
+    let hash = pki::hash(secret);
+    match registry.machines.iter().find(|machine| machine.hash == hash) {
+        Some(known) if !is_valid(known, registry, members) => {
+            return Err(Status::permission_denied("its credential is revoked"));
+        }
+        Some(known) if known.peer_url == *peer_url => return Ok(()),
+        Some(_) => return Err(Status::invalid_argument("the credential is for another address")),
+        None => check_token(application.token_secret.as_deref(), registry)?,
+    }
+    // A machine that has lost all its files returns at the same address, with a token.
+    let own = pilot.handle.identity().node;
+    for (id, member) in &members.current {
+        let is_taken = match member.peer_urls.contains(peer_url) {
+            true => *id == own || pilot.handle.connected(*id).is_some(),
+            false => member.name == *name,
+        };
+        if is_taken {
+            let why = format!("member {id} has the name {name:?} or the URL {peer_url}");
+            return Err(Status::already_exists(format!("{why}; set --name, --address or --port")));
+        }
+    }
+    Ok(())
+}
+
+fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> {
+    let hash = secret.map(pki::hash);
+    let why = match registry.tokens.iter().find(|token| Some(&token.hash) == hash.as_ref()) {
+        Some(token) if token.expires > from_now(Duration::ZERO) => return Ok(()),
+        Some(_) => "the token has expired",
+        None if secret.is_none() => "the cluster does not know this machine: it must join again",
+        None => "the token is wrong, was revoked, or has long expired",
+    };
+    Err(Status::unauthenticated(format!("{why}; `etcdctl token create` prints a new token")))
+}
+
+/// Without an authority, the connector accepts any server.
+fn connector(trusted: Option<&Path>) -> Connector {
+    let (trusts_any_server, trusted) = (trusted.is_none(), trusted.map(Path::to_owned));
+    let settings = tls::Settings { trusted, trusts_any_server, ..tls::Settings::default() };
+    Connector::new(&settings, &[GUEST_PROTOCOL]).with_connect_timeout(CONNECT_TIMEOUT)
+}
+
+fn contact<'a>(connector: &'a Connector, url: &'a Url) -> Contact<'a> {
+    Contact { connector, url, address: None, patience: PATIENCE }
+}

@@ -1,0 +1,44 @@
+//! Merges the events of all members into one list.
+
+use proto::autopilotpb::ClusterEvent;
+use upkeep::question::{Answer, Question};
+
+use crate::pilot::Pilot;
+
+/// Reports with the same text within this time are of one event. It allows for clocks that differ,
+/// and for members that lag.
+const SAME_WITHIN_MS: u64 = 60_000;
+
+/// The newest event comes first. Members are named as they are at present.
+pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
+    let mut reports = Vec::new();
+    for (id, answer) in pilot.ask_all(Question::Events(())).await {
+        let Answer::Events(list) = answer else { continue };
+        reports.extend(list.events.into_iter().map(|event| ((id, event.is_firsthand), event)));
+    }
+    reports.sort_by_key(|(_, event)| event.time_ms);
+    // If one witness reports the same text twice, it has happened twice.
+    let mut merged: Vec<(Vec<_>, ClusterEvent)> = Vec::new();
+    for (witness, event) in reports {
+        let recent = merged.iter_mut().rev();
+        let mut recent =
+            recent.take_while(|(_, it)| it.time_ms.abs_diff(event.time_ms) < SAME_WITHIN_MS);
+        match recent.find(|(_, known)| known.text == event.text) {
+            Some((witnesses, known)) if !witnesses.contains(&witness) => {
+                witnesses.push(witness);
+                if event.is_firsthand {
+                    (known.reason, known.is_firsthand) = (event.reason, true);
+                }
+            }
+            _ => merged.push((vec![witness], event)),
+        }
+    }
+    let mut events: Vec<_> = merged.into_iter().rev().map(|(_, event)| event).collect();
+    for (id, member) in pilot.cluster().1.current.iter().filter(|(_, it)| !it.name.is_empty()) {
+        let (plain, named) = (format!("member {id}"), format!("member {id} ({})", member.name));
+        for text in events.iter_mut().flat_map(|event| [&mut event.text, &mut event.reason]) {
+            *text = text.replace(&plain, &named);
+        }
+    }
+    events
+}

@@ -1,0 +1,35 @@
+//! What a member does with sockets, files and clocks for a cluster that looks after itself.
+//!
+//! `lifecycle::canvass` decides how a member starts, and `upkeep` chooses the voters and the leader.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`presence`] | asks and shows what machines hold, and adds them as learners |
+//! | [`enrolment`] | gives certificates to machines with a token or a credential |
+//! | [`certificates`] | renews a machine's certificates, and applies revocations |
+//! | `backups` | saves backups while the member leads, and restores one |
+//! | `calls`, `drain`, `events` | the service `etcdd.autopilot.v1` |
+//!
+//! # Invariants
+//!
+//! - No secret and no key enters the registry, a log line or an error.
+//! - A machine sends a secret only to a server whose certificate it has verified.
+//! - A refused request changes nothing.
+//!
+//! # Where to start
+//!
+//! [`Pilot`]. The tests are in `integration/tests/blackbox/autopilot`, because they need members.
+
+#[cfg(feature = "backups")]
+pub mod backups;
+mod calls;
+pub mod certificates;
+mod drain;
+pub mod enrolment;
+mod events;
+mod exchange;
+mod pilot;
+pub mod presence;
+
+pub use drain::end_own_drain;
+pub use pilot::{Heritage, Pilot, VOTERS_MAX};

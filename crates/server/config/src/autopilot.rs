@@ -1,0 +1,137 @@
+//! The flags with which a cluster looks after itself.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use urls::{Scheme, Url, Urls};
+
+use crate::flags::Settings;
+use crate::invalid::BadConfig;
+
+/// The shortest period. In a configuration file, a number without a unit means nanoseconds.
+const PERIOD_MIN: Duration = Duration::from_secs(1);
+
+/// The shortest life of a certificate. Half of it remains for the renewal.
+const LIFE_MIN: Duration = Duration::from_secs(15);
+
+/// How a cluster looks after itself.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct AutopilotConfig {
+    /// `--autopilot`
+    pub is_on: bool,
+    /// `--autopilot-founders`, sorted.
+    pub founders: Vec<Url>,
+    /// `--autopilot-peers`
+    pub peers: Vec<Url>,
+    /// `--autopilot-replace-after`
+    pub replace_after: Duration,
+    /// `--autopilot-restore`
+    pub restores: bool,
+    /// The flags for backups; `None` without a target.
+    pub backups: Option<BackupConfig>,
+    /// `--certificate-life`
+    pub certificate_life: Duration,
+    /// `--leader-priority`
+    pub leader_priority: i64,
+    /// `--machine-dir`
+    pub machine_dir: Option<PathBuf>,
+}
+
+/// The backups that a cluster saves by itself.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BackupConfig {
+    /// `--backup-target`
+    pub target: String,
+    /// `--backup-interval`
+    pub interval: Duration,
+    /// `--backup-keep-for`
+    pub keep_for: Duration,
+    /// `--backup-encrypt-to`
+    pub recipients: Vec<String>,
+    /// `--backup-identity-file`
+    pub identity_file: Option<PathBuf>,
+    /// Whether the member saves backups. Otherwise it only restores from the target.
+    pub saves: bool,
+}
+
+impl AutopilotConfig {
+    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+        Self::read(settings).map_err(BadConfig::Cluster)
+    }
+
+    fn read(settings: &Settings) -> Result<Self, String> {
+        check_combinations(settings)?;
+        let path = |flag| Some(settings.text(flag)).filter(|it| !it.is_empty()).map(PathBuf::from);
+        let at_least = |flag, min| {
+            let duration = settings.value(flag).positive_duration().filter(|it| *it >= min);
+            duration
+                .ok_or_else(|| format!("--{flag} must be at least {}", go::format_duration(min)))
+        };
+        let recipients = settings.text("backup-encrypt-to").split_terminator(',');
+        let backups = BackupConfig {
+            target: settings.text("backup-target").to_owned(),
+            interval: at_least("backup-interval", PERIOD_MIN)?,
+            keep_for: at_least("backup-keep-for", PERIOD_MIN)?,
+            recipients: recipients.map(|one| one.trim().to_owned()).collect(),
+            identity_file: path("backup-identity-file"),
+            saves: true,
+        };
+        if backups.recipients.iter().any(|one| !one.starts_with("age1")) {
+            // The value is not shown, because it may be a private key.
+            return Err("--backup-encrypt-to takes public keys, which begin with age1".to_owned());
+        }
+        Ok(Self {
+            is_on: settings.bool("autopilot"),
+            founders: peer_urls(settings, "autopilot-founders")?,
+            peers: peer_urls(settings, "autopilot-peers")?,
+            replace_after: at_least("autopilot-replace-after", PERIOD_MIN)?,
+            restores: settings.bool("autopilot-restore"),
+            backups: (!backups.target.is_empty()).then_some(backups),
+            certificate_life: at_least("certificate-life", LIFE_MIN)?,
+            leader_priority: settings.int("leader-priority"),
+            machine_dir: path("machine-dir"),
+        })
+    }
+}
+
+fn check_combinations(settings: &Settings) -> Result<(), String> {
+    let defaults = Settings::defaults();
+    let is_set = |flag: &str| settings.value(flag) != defaults.value(flag);
+    for (flag, needed) in [
+        // Otherwise each member would found a cluster of its own.
+        ("autopilot-founders", "autopilot"),
+        ("autopilot-peers", "autopilot"),
+        ("machine-dir", "autopilot"),
+        ("autopilot", "auto-repair"),
+        ("autopilot-restore", "autopilot-founders"),
+        ("autopilot-restore", "backup-target"),
+        ("backup-encrypt-to", "backup-target"),
+        ("backup-interval", "backup-target"),
+        ("backup-keep-for", "backup-target"),
+    ] {
+        if is_set(flag) && !is_set(needed) {
+            return Err(format!("--{flag} needs --{needed}"));
+        }
+    }
+    if is_set("journal") && (is_set("autopilot") || is_set("leader-priority")) {
+        return Err("--journal does not go with --autopilot or --leader-priority".to_owned());
+    }
+    let contacts = ["autopilot-founders", "autopilot-peers", "initial-cluster", "machine-dir"];
+    if is_set("autopilot") && !contacts.into_iter().any(is_set) {
+        return Err("--autopilot needs --autopilot-founders or --autopilot-peers".to_owned());
+    }
+    Ok(())
+}
+
+fn peer_urls(settings: &Settings, flag: &str) -> Result<Vec<Url>, String> {
+    let mut urls: Vec<Url> =
+        settings.urls_if_any(flag).iter().flat_map(Urls::iter).cloned().collect();
+    urls.sort_by(|one, other| one.as_str().cmp(other.as_str()));
+    urls.dedup();
+    match urls.iter().find(|url| !matches!(url.scheme(), Scheme::Http | Scheme::Https)) {
+        Some(url) => Err(format!("--{flag}: {url} must begin with http:// or https://")),
+        None => Ok(urls),
+    }
+}

@@ -1,0 +1,107 @@
+//! The elections, changes of members, repairs, alarms and backups that a member has seen.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use proto::autopilotpb::ClusterEvent;
+use proto::etcdserverpb::AlarmType;
+use proto::message;
+use state::{Alarms, Members};
+use units::NodeId;
+use upkeep::Incident;
+
+/// The events of each kind that are kept. So frequent backups displace no election.
+const KEPT_MAX: usize = 100;
+
+/// The recent events. They are only in memory.
+#[derive(Debug, Default)]
+pub(crate) struct Events(Mutex<Recorded>);
+
+#[derive(Debug, Default)]
+struct Recorded {
+    /// Before a member has caught up, it applies changes that have happened long ago.
+    is_current: bool,
+    leader: Option<NodeId>,
+    by_kind: BTreeMap<&'static str, VecDeque<ClusterEvent>>,
+}
+
+impl Events {
+    /// Records the changes of the state from here on.
+    pub(crate) fn follow_state(&self) {
+        self.0.lock().is_current = true;
+    }
+
+    /// Records an incident that this member has caused.
+    pub(crate) fn caused(&self, incident: &Incident, reason: &str) {
+        self.0.lock().add(incident, reason).is_firsthand = true;
+    }
+
+    /// Records a new leader. Only the leader itself knows that the first one is new.
+    pub(crate) fn elected(&self, own: NodeId, leader: NodeId) {
+        let mut recorded = self.0.lock();
+        let reason = match recorded.leader.replace(leader) {
+            Some(former) if former == leader => return,
+            Some(former) => format!("member {former} stopped, or did not reach a quorum"),
+            None if leader == own => "the cluster had no leader".to_owned(),
+            None => return,
+        };
+        recorded.add(&Incident::Elected(leader), &reason);
+    }
+
+    pub(super) fn members_changed(&self, before: &Members, after: &Members) {
+        for (id, member) in &after.current {
+            match before.current.get(id) {
+                None => self.seen(&Incident::Added(*id), ""),
+                Some(former) if former.is_learner && !member.is_learner => {
+                    self.seen(&Incident::Promoted(*id), "");
+                }
+                Some(_) => {}
+            }
+        }
+        for id in before.current.keys().filter(|id| !after.current.contains_key(id)) {
+            self.seen(&Incident::Removed(*id), "");
+        }
+    }
+
+    pub(super) fn alarms_changed(&self, before: &Alarms, after: &Alarms) {
+        for (kind, cause, remedy) in [
+            (AlarmType::Nospace, "its data exceeds the quota", "an operator disarmed it"),
+            (AlarmType::Corrupt, "its data differs", "it was repaired, or an operator disarmed it"),
+        ] {
+            let (name, before, after) = (kind.as_str_name(), before.of(kind), after.of(kind));
+            for alarm in after.iter().filter(|alarm| !before.contains(alarm)) {
+                self.seen(&Incident::AlarmRaised(name, NodeId(alarm.member_id)), cause);
+            }
+            for alarm in before.iter().filter(|alarm| !after.contains(alarm)) {
+                self.seen(&Incident::AlarmCleared(name, NodeId(alarm.member_id)), remedy);
+            }
+        }
+    }
+
+    pub(crate) fn list(&self) -> Vec<ClusterEvent> {
+        self.0.lock().by_kind.values().flatten().cloned().collect()
+    }
+
+    fn seen(&self, incident: &Incident, reason: &str) {
+        let mut recorded = self.0.lock();
+        if recorded.is_current {
+            recorded.add(incident, reason);
+        }
+    }
+}
+
+impl Recorded {
+    fn add(&mut self, incident: &Incident, reason: &str) -> &mut ClusterEvent {
+        let events = self.by_kind.entry(incident.kind()).or_default();
+        events.truncate(KEPT_MAX - 1);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        events.push_front(message!(ClusterEvent {
+            time_ms: now.as_millis().try_into().unwrap_or(i64::MAX),
+            kind: incident.kind().to_owned(),
+            text: incident.to_string(),
+            reason: reason.to_owned(),
+        }));
+        &mut events[0]
+    }
+}

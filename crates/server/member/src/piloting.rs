@@ -1,0 +1,103 @@
+//! Joins the pages, calls and tasks of the crate `autopilot` to a member.
+
+use std::sync::Arc;
+
+use api::Api;
+#[cfg(feature = "backups")]
+use autopilot::backups::{self, Schedule};
+use autopilot::{Pilot, certificates};
+use config::{BadConfig, Config};
+use host::{Handle, StopReason};
+use tls::Revocations;
+use tokio::task::JoinSet;
+use urls::Scheme;
+
+use crate::parts::ChosenParts;
+use crate::plan::Plan;
+
+/// The autopilot of a running member. Dropping it ends its tasks.
+pub(crate) struct Piloting {
+    pub(crate) pilot: Pilot,
+    revocations: Vec<Revocations>,
+    #[cfg(feature = "backups")]
+    schedule: Option<Schedule>,
+    tasks: JoinSet<()>,
+}
+
+/// Refuses the flags that do not work with these parts.
+pub(crate) fn check(config: &Config, chosen: &ChosenParts) -> Result<(), BadConfig> {
+    let settings = &config.cluster.autopilot;
+    #[cfg(feature = "backups")]
+    settings.backups.iter().try_for_each(backups::check).map_err(BadConfig::Cluster)?;
+    let mut urls = config.advertise_peer_urls.iter();
+    let is_supported = chosen.stores.log.is_durable()
+        && chosen.stores.engine.is_durable()
+        && chosen.consensus.members_max().is_none()
+        && !chosen.transport.always_encrypts()
+        && urls.all(|url| matches!(url.scheme(), Scheme::Http | Scheme::Https));
+    let why = if settings.is_on && !is_supported {
+        "--autopilot is not supported with parts in memory, solo, QUIC, or peers on Unix sockets"
+    } else if settings.machine_dir.is_some() && config.peer_tls.trusted.is_none() {
+        "--machine-dir needs --peer-trusted-ca-file"
+    } else {
+        return Ok(());
+    };
+    Err(BadConfig::Part(why.to_owned()))
+}
+
+impl Piloting {
+    /// Begins to apply revocations. This must precede the first connection of a peer.
+    pub(crate) fn new(handle: &Handle, Plan { config, security, .. }: &Plan) -> Self {
+        let acceptors = [&security.clients, &security.metrics, &security.peers];
+        let revocations =
+            Vec::from_iter(acceptors.into_iter().flatten().map(|it| it.revocations().clone()));
+        let (pilot, mut tasks) = (Pilot::new(handle, config), JoinSet::new());
+        tasks.spawn(certificates::follow_revocations(pilot.clone(), revocations.clone()));
+        Self {
+            pilot,
+            revocations,
+            #[cfg(feature = "backups")]
+            schedule: config
+                .cluster
+                .autopilot
+                .backups
+                .iter()
+                .find(|it| it.saves)
+                .map(Schedule::new),
+            tasks,
+        }
+    }
+
+    /// Adds the calls and the metrics.
+    pub(crate) fn extend(&self, api: Api) -> Api {
+        #[cfg(feature = "backups")]
+        let api = match self.schedule.clone() {
+            Some(schedule) => api.with_metrics(move |page| schedule.show(page)),
+            None => api,
+        };
+        api.with_autopilot(Arc::new(self.pilot.clone()))
+    }
+
+    /// Starts the tasks of a member that has caught up, and is about to serve clients.
+    #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "only backups call it"))]
+    pub(crate) fn joined(&mut self, handle: &Handle, plan: &Arc<Plan>, api: &Api) {
+        handle.note_changes();
+        certificates::revoke(&self.pilot, &self.revocations);
+        self.tasks.spawn(autopilot::end_own_drain(self.pilot.clone()));
+        #[cfg(feature = "backups")]
+        if let Some(schedule) = self.schedule.clone() {
+            self.tasks.spawn(schedule.run(self.pilot.clone(), api.services_as_root()));
+        }
+        let (handle, plan, pilot) = (handle.clone(), Arc::clone(plan), self.pilot.clone());
+        self.tasks.spawn(async move {
+            let revoked = certificates::keep(&plan.config, Some(&pilot)).await;
+            tracing::warn!("{revoked}");
+            handle.abort(StopReason::Removed);
+        });
+    }
+
+    /// Ends the tasks.
+    pub(crate) async fn end(&mut self) {
+        self.tasks.shutdown().await;
+    }
+}
