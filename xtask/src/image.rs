@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_compose_file_has_the_tag_of_this_release() {
+    fn the_compose_file_and_the_chart_have_the_tag_of_this_release() {
         let tag = tag().expect("this version has a tag");
         assert!(
             tag.starts_with("etcdd:3.7.")
@@ -245,5 +245,9 @@ mod tests {
         let compose = fs::read_to_string(top().join("packaging/compose.yaml"));
         let compose = compose.expect("the compose file can be read");
         assert!(compose.contains(&format!("image: {tag}\n")), "{tag}");
+        let chart = fs::read_to_string(top().join("packaging/helm/etcdd/Chart.yaml"));
+        let (chart, version) = (chart.expect("the chart can be read"), env!("CARGO_PKG_VERSION"));
+        let versions = format!("version: {version}\n{}\n", tag.replace("etcdd:", "appVersion: "));
+        assert!(chart.contains(&versions), "{versions}");
     }
 }

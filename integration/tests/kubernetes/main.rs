@@ -3,8 +3,9 @@
 //!
 //! Each node has its own network and mount namespaces, and reaches only the other nodes. The test
 //! takes the place of the kubelet: it runs the commands of kubeadm's manifests. It needs root, and
-//! the programs of `integration/setup kubernetes`.
+//! the programs of `integration/setup kubernetes`. Only the Helm chart runs on a real kubelet.
 
+mod chart;
 mod journal;
 mod kubelet;
 mod migration;

@@ -1,0 +1,234 @@
+//! The steps of `docs/helm.md`, on one node with a real kubelet and containerd.
+
+use std::process::Command;
+use std::thread;
+
+use integration::{Process, Server, Tools, eventually};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::kubelet::REPOSITORY;
+use crate::node::{Network, Node, STEP_TIMEOUT, finish};
+use crate::steps::TAG;
+
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/helm/etcdd");
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/chart");
+
+/// Keeps Helm and `kubectl` away from the user's own settings.
+const AS_ADMIN: &str = "env HOME=/run KUBECONFIG=/etc/kubernetes/super-admin.conf";
+
+const MEMBERS: &str = "--selector=app.kubernetes.io/component=member";
+
+#[test]
+fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
+    let mut site = Site::start();
+    site.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
+    let members = "kubectl exec plain-etcdd-0 -- etcdctl autopilot status";
+    wait_for("voters: 5, wanted: 5", || site.attempt(members));
+    site.run("helm uninstall plain");
+
+    site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
+    site.check(3);
+    for step in ["user add root --no-password", "user grant-role root root", "auth enable"] {
+        site.run(&etcdctl(step));
+    }
+    for (name, is_peer) in [("peer", true), ("server", false), ("root", false)] {
+        let answer = site.attempt(&format!(
+            "curl --fail --cacert /run/ca.crt --cert /run/{name}.crt --key /run/{name}.key \
+             https://etcd-0.etcd-peers.default.svc.cluster.local:2380/members"
+        ));
+        assert_eq!(answer.is_ok(), is_peer, "{name}: {answer:?}");
+    }
+    scale(&mut site);
+    restart(&mut site);
+
+    site.run("kubectl delete pvc/data-etcd-0 pod/etcd-0");
+    site.check(3);
+    restore(&site);
+}
+
+#[test]
+fn the_chart_rejects_values_that_cannot_work() {
+    for (values, reason) in [
+        ("replicaCount=5", "'replicaCount' not allowed"),
+        ("replicas=2", "must be at least founders (3)"),
+        ("voters=5", "and voters (5)"),
+        ("founders=1", "at least 3 founders"),
+        ("backup.restore=true", "need backup.bucket or backup.claim"),
+        ("backup.claim=a,backup.bucket=s3://b", "only one of"),
+        ("backup.claim=a,backup.encryptTo={AGE-SECRET-KEY-1}", "does not match"),
+        ("tls.serverSecret=a", "needs tls.clientSecret"),
+    ] {
+        let error = render(values).expect_err(values);
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn the_chart_has_objects_for_prometheus_only_on_request() {
+    let with = render("monitoring.podMonitor=true,monitoring.rules=true").unwrap();
+    let without = render("replicas=1,founders=1").unwrap();
+    for text in ["kind: PodMonitor", "alert: etcddBackupOld"] {
+        assert!(with.contains(text) && !without.contains(text), "{text}");
+    }
+}
+
+fn scale(site: &mut Site) {
+    let pods = "kubectl get pods etcd-0 etcd-1 etcd-2 --output=jsonpath={..containerID}";
+    let containers = site.run(pods);
+    site.write_during(&upgrade("replicas=5 --wait"));
+    site.check(5);
+    site.write_during(&upgrade("replicas=3"));
+    assert_eq!(site.members().lines().count(), 3, "the hook waits for the removals");
+    site.run("kubectl wait --for=delete pod/etcd-3 pod/etcd-4 --timeout=3m");
+    // The two pods return with the volumes of removed members.
+    site.run("helm rollback etcd 2");
+    site.check(5);
+    site.run("helm rollback etcd 1");
+    site.check(3);
+    assert_eq!(site.run(pods), containers, "scaling restarts no other member");
+
+    let error = site.attempt(&upgrade("replicas=5,founders=5")).expect_err("founders are fixed");
+    assert!(error.contains("the founders must stay"), "{error}");
+}
+
+fn restart(site: &mut Site) {
+    let members = site.members();
+    site.run(&upgrade("flags.auto-compaction-retention=2h"));
+    site.write_during("kubectl rollout status statefulset/etcd");
+    site.run(&format!("kubectl delete pods {MEMBERS}"));
+    site.check(3);
+    assert_eq!(site.members(), members, "a stopping pod keeps its member");
+    let budget = "kubectl get pdb etcd --output=jsonpath=({.status.disruptionsAllowed})";
+    wait_for("(1)", || site.attempt(budget));
+}
+
+fn restore(site: &Site) {
+    let answer = site.retry(&etcdctl("get none --write-out=json"));
+    let answer: Value = serde_json::from_str(&answer).expect("etcdctl prints JSON");
+    let newest = format!(" to {},", answer["header"]["revision"]);
+    wait_for(&newest, || site.attempt(&etcdctl("backup list /var/lib/volumes/backups")));
+
+    site.run(&format!("kubectl delete pvc,pods {MEMBERS}"));
+    wait_for("--backup-target has backups", || site.attempt("kubectl logs etcd-0"));
+    let error = site.attempt(&upgrade("replicas=5,hook.timeoutSeconds=5")).expect_err("no quorum");
+    assert!(error.contains("pre-upgrade hooks failed"), "{error}");
+    site.run(&upgrade("backup.restore=true"));
+    site.run(&format!("kubectl delete pods {MEMBERS}"));
+    site.check(3);
+    site.run(&upgrade("backup.restore=false --wait"));
+    site.check(3);
+}
+
+/// A Kubernetes of one node.
+struct Site {
+    /// The keys of the acknowledged writes.
+    written: Vec<String>,
+    _programs: Process,
+    node: Node,
+    _network: Network,
+    _folder: TempDir,
+}
+
+impl Site {
+    fn start() -> Self {
+        let folder = TempDir::with_prefix("etcdd-chart-").expect("a temporary folder");
+        let network = Network::new();
+        let node = network.node(1, folder.path());
+        let start = format!(
+            "unshare --pid --kill-child --mount-proc {SCRIPTS}/start-node {} {} \
+             {REPOSITORY}/etcd:{TAG}",
+            node.address,
+            Server::under_test().path.display()
+        );
+        let programs = node.spawn(start.split_whitespace());
+        programs.wait_for_line("the node runs", STEP_TIMEOUT).expect("Kubernetes starts");
+        node.run(&format!("{AS_ADMIN} {SCRIPTS}/prepare"));
+        Self { written: Vec::new(), _programs: programs, node, _network: network, _folder: folder }
+    }
+
+    fn attempt(&self, line: &str) -> Result<String, String> {
+        self.node.attempt(&format!("{AS_ADMIN} {line}"))
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        println!("{line}");
+        self.node.run(&format!("{AS_ADMIN} {line}"))
+    }
+
+    fn retry(&self, line: &str) -> String {
+        eventually(STEP_TIMEOUT, line, || self.attempt(line))
+    }
+
+    fn members(&self) -> String {
+        self.retry(&etcdctl("member list"))
+    }
+
+    /// Writes through the Service until a command has ended.
+    fn write_during(&mut self, line: &str) {
+        println!("{line}");
+        let mut command = self.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
+        eventually(STEP_TIMEOUT, line, || {
+            let key = format!("key-{:06}", self.written.len());
+            self.retry(&etcdctl(&format!("put {key} value")));
+            self.written.push(key);
+            command.has_ended().then_some(()).ok_or("it still runs")
+        });
+        finish(command).expect(line);
+    }
+
+    /// Waits for this number of voters. Each of them must have all acknowledged writes.
+    fn check(&self, voters: usize) {
+        let ready = "kubectl get statefulset etcd --output=jsonpath=({.status.readyReplicas})";
+        wait_for(&format!("({voters})"), || self.attempt(ready));
+        let settled = format!("voters: {voters}, wanted: {voters}");
+        wait_for(&settled, || self.attempt(&etcdctl("autopilot status")));
+        for pod in 0..voters {
+            let host = format!("etcd-{pod}.etcd-peers");
+            let keys = self.retry(&etcdctl_at(&host, "get key- --prefix --keys-only"));
+            let keys = keys.lines().filter(|line| line.starts_with("key-"));
+            assert_eq!(Vec::from_iter(keys), self.written, "{host}");
+        }
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        let logs = "kubectl logs --selector=app.kubernetes.io/name=etcdd --prefix --tail=25";
+        for line in ["kubectl get pods,pvc", logs].iter().filter(|_| thread::panicking()) {
+            eprintln!("{}", self.attempt(line).unwrap_or_else(|error| error));
+        }
+        // Killed pods would leave their cgroups behind.
+        if let Err(error) = self.attempt("kubectl delete statefulsets,jobs,pods --all") {
+            eprintln!("{error}");
+        }
+    }
+}
+
+fn wait_for(text: &str, print: impl Fn() -> Result<String, String>) {
+    eventually(STEP_TIMEOUT, text, || {
+        print().and_then(|printed| printed.contains(text).then_some(()).ok_or(printed))
+    });
+}
+
+fn upgrade(values: &str) -> String {
+    format!("helm upgrade etcd {CHART} --reuse-values --set={values}")
+}
+
+fn etcdctl(arguments: &str) -> String {
+    etcdctl_at("etcd", arguments)
+}
+
+fn etcdctl_at(host: &str, arguments: &str) -> String {
+    format!(
+        "{} {arguments} --endpoints=https://{host}.default.svc.cluster.local:2379 \
+         --cacert=/run/ca.crt --cert=/run/root.crt --key=/run/root.key",
+        Server::under_test().beside("etcdctl").display()
+    )
+}
+
+fn render(values: &str) -> Result<String, String> {
+    let mut helm = Command::new(Tools::installed().kubernetes().join("helm"));
+    finish(Process::spawn(helm.args(["template", "etcd", CHART, "--set", values]), None))
+}

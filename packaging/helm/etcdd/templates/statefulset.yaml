@@ -1,0 +1,157 @@
+{{- $name := include "etcdd.name" . }}
+{{- $tls := .Values.tls }}
+{{- $backup := .Values.backup }}
+{{- $identity := and $backup.restore $backup.identitySecret }}
+{{- $secrets := dict "peer" $tls.peerSecret "server" $tls.serverSecret "age" $identity -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  {{- include "etcdd.metadata" . | nindent 2 }}
+  annotations:
+    etcdd/founders: {{ include "etcdd.founders" . }}
+    etcdd/size: {{ include "etcdd.voters" . }} of {{ .Values.replicas }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-peers
+  # No pod is ready before a quorum runs.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      {{- include "etcdd.selector" . | nindent 6 }}
+  # The template does not depend on the number of replicas, so scaling restarts no pod.
+  template:
+    metadata:
+      labels: {{ merge (include "etcdd.selector" . | fromYaml) .Values.podLabels | toJson }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
+    spec:
+      {{- include "etcdd.pod" . | nindent 6 }}
+      {{- range $key, $value := pick .Values "affinity" "serviceAccountName" }}
+      {{- if $value }}
+      {{ $key }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+      topologySpreadConstraints:
+        {{- range $key, $rule := dict "kubernetes.io/hostname" .Values.spread.nodes "topology.kubernetes.io/zone" .Values.spread.zones }}
+        - topologyKey: {{ $key }}
+          maxSkew: 1
+          whenUnsatisfiable: {{ $rule }}
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels:
+              {{- include "etcdd.selector" $ | nindent 14 }}
+        {{- end }}
+      containers:
+        - name: etcdd
+          {{- include "etcdd.container" . | nindent 10 }}
+          command:
+            - etcdd
+            - --autopilot
+            - --autopilot-founders={{ include "etcdd.founders" . }}
+            - --autopilot-peers={{ include "etcdd.scheme" $tls.peerSecret }}://{{ include "etcdd.domain" . }}:2380
+            - --initial-cluster-token={{ $name }}.{{ .Release.Namespace }}
+            - --data-dir=/var/lib/etcd/data
+            - --listen-client-urls={{ include "etcdd.scheme" $tls.serverSecret }}://0.0.0.0:2379
+            - --listen-peer-urls={{ include "etcdd.scheme" $tls.peerSecret }}://0.0.0.0:2380
+            - --listen-metrics-urls=http://0.0.0.0:2381
+            {{- if $tls.serverSecret }}
+            - --cert-file=/etc/etcdd/server/tls.crt
+            - --key-file=/etc/etcdd/server/tls.key
+            - --trusted-ca-file=/etc/etcdd/server/ca.crt
+            - --client-cert-auth
+            {{- end }}
+            {{- if $tls.peerSecret }}
+            - --peer-cert-file=/etc/etcdd/peer/tls.crt
+            - --peer-key-file=/etc/etcdd/peer/tls.key
+            - --peer-trusted-ca-file=/etc/etcdd/peer/ca.crt
+            - --peer-client-cert-auth
+            # DNS learns a new pod's address late, so the name in the certificate identifies a peer.
+            - --peer-skip-client-san-verification
+            - --peer-cert-allowed-hostname={{ include "etcdd.domain" . }}
+            {{- end }}
+            {{- if or $backup.bucket $backup.claim }}
+            - {{ print "--backup-target=" ($backup.bucket | default "/var/backups") | quote }}
+            - --backup-interval={{ $backup.interval }}
+            - --backup-keep-for={{ $backup.keepFor }}
+            {{- end }}
+            {{- with $backup.encryptTo }}
+            - --backup-encrypt-to={{ join "," . }}
+            {{- end }}
+            {{- if $backup.restore }}
+            - --autopilot-restore
+            {{- end }}
+            {{- if $identity }}
+            - --backup-identity-file=/etc/etcdd/age/identity
+            {{- end }}
+            {{- range $flag, $value := .Values.flags }}
+            - {{ printf "--%s=%v" $flag $value | quote }}
+            {{- end }}
+          {{- range $key, $value := pick .Values "env" "envFrom" "resources" }}
+          {{- if $value }}
+          {{ $key }}: {{ toJson $value }}
+          {{- end }}
+          {{- end }}
+          ports:
+            - { name: client, containerPort: 2379 }
+            - { name: peer, containerPort: 2380 }
+            - { name: metrics, containerPort: 2381 }
+          # /livez needs no quorum, so a member that waits for its peers is not restarted.
+          startupProbe:
+            httpGet: { path: /livez, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 900
+          livenessProbe:
+            httpGet: { path: /livez, port: metrics }
+            timeoutSeconds: 10
+            failureThreshold: 8
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/etcd }
+            - { name: tmp, mountPath: /tmp }
+            {{- if $backup.claim }}
+            - { name: backups, mountPath: /var/backups }
+            {{- end }}
+            {{- range $volume, $secret := $secrets }}
+            {{- if $secret }}
+            - { name: {{ $volume }}, mountPath: /etc/etcdd/{{ $volume }}, readOnly: true }
+            {{- end }}
+            {{- end }}
+      volumes:
+        - { name: tmp, emptyDir: {} }
+        {{- with $backup.claim }}
+        - { name: backups, persistentVolumeClaim: { claimName: {{ quote . }} } }
+        {{- end }}
+        {{- range $volume, $secret := $secrets }}
+        {{- if $secret }}
+        - { name: {{ $volume }}, secret: { secretName: {{ quote $secret }} } }
+        {{- end }}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ quote .Values.storage.size }} }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  {{- include "etcdd.metadata" . | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "etcdd.selector" . | nindent 6 }}

@@ -1,0 +1,99 @@
+# docs/helm.md describes the tasks. values.schema.json rejects unknown keys.
+
+image:
+  # The default has a host, so that no node pulls a stranger's image from a public registry.
+  repository: localhost/etcdd/etcd
+  # By default, the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The number of pods. Change it with Helm, and not with `kubectl scale`.
+replicas: 3
+# How many of them vote. 0 means 1, 3 or 5: as many as `replicas` allows.
+voters: 0
+# How many pods found the cluster. It cannot change, and `replicas` cannot fall below it.
+founders: 3
+clusterDomain: cluster.local
+
+# Further flags of etcdd, without the dashes. Quote numbers.
+flags:
+  auto-compaction-retention: 1h
+# Variables of the members, such as the credentials for a bucket.
+env: []
+envFrom: []
+
+# Each pod's volume. Kubernetes rejects later changes.
+storage:
+  size: 8Gi
+  className: ""
+
+# Names of Secrets with tls.crt, tls.key and ca.crt.
+tls:
+  # For the connections between members. It cannot be switched on or off later.
+  peerSecret: ""
+  # For the client port. Clients then need a certificate from its ca.crt.
+  serverSecret: ""
+  # The client certificate of the hook. With authentication, its CN needs the role root.
+  clientSecret: ""
+
+backup:
+  # Either a bucket, as in s3://bucket/prefix, or a claim that all pods can write (ReadWriteMany).
+  bucket: ""
+  claim: ""
+  interval: 5m
+  keepFor: 168h
+  # Public keys of age.
+  encryptTo: []
+  # Whether empty founders restore the newest backup.
+  restore: false
+  # A Secret whose key `identity` is a private key of age. It is mounted only with `restore`.
+  identitySecret: ""
+
+# The job that sets the wanted members before the pods change.
+hook:
+  enabled: true
+  # Keep it below Helm's --timeout, so that the job does not outlive a failed upgrade.
+  timeoutSeconds: 280
+  # Variables of etcdctl, such as ETCDCTL_USER.
+  env: []
+  resources:
+    requests: { cpu: 10m, memory: 32Mi }
+    limits: { memory: 128Mi }
+
+# Objects for the Prometheus Operator.
+monitoring:
+  podMonitor: false
+  rules: false
+  labels: {}
+
+# A member keeps its memory below three quarters of the limit.
+resources:
+  requests: { cpu: 100m, memory: 1Gi }
+  limits: { memory: 1Gi }
+
+# What the scheduler does if it cannot spread the pods evenly: ScheduleAnyway or DoNotSchedule.
+spread:
+  nodes: DoNotSchedule
+  zones: ScheduleAnyway
+affinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+serviceAccountName: ""
+podAnnotations: {}
+podLabels: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  # Otherwise each start would open the data directory to the group.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  capabilities: { drop: [ALL] }
+  readOnlyRootFilesystem: true
