@@ -7,7 +7,7 @@ use std::process::Command;
 use integration::{PATIENCE, eventually};
 use tempfile::TempDir;
 
-use crate::docker::{etcdctl, image};
+use crate::docker::{docker, etcdctl, image};
 
 /// The addresses that `compose.yaml` publishes.
 const ENDPOINTS: [&str; 3] =
@@ -73,22 +73,37 @@ impl Drop for Composed {
     }
 }
 
+/// Both cases are in one test, because they publish the same ports.
 #[test]
-fn a_compose_file_starts_three_members() {
-    let composed = Composed::of("compose.yaml");
-    composed.tell(&["up", "--detach"]).expect("the project starts");
-    let endpoints = ENDPOINTS.map(str::to_owned);
-    let etcdctl = etcdctl(endpoints.to_vec());
-    for (nth, endpoint) in endpoints.iter().enumerate() {
-        let one = etcdctl.to(std::slice::from_ref(endpoint));
-        let key = format!("k{nth}");
-        eventually(PATIENCE, "a write", || one.attempt(&["put", &key, "v"]));
-    }
-    composed.tell(&["restart", "--timeout=20"]).expect("the project restarts");
-    let read = || etcdctl.attempt(&["get", "k", "--prefix", "--keys-only"]);
-    let keys = eventually(PATIENCE, "a read", read);
-    assert_eq!(keys, "k0\n\nk1\n\nk2\n\n");
-    etcdctl.check_same_data();
+fn a_compose_file_starts_three_members_on_new_or_former_volumes() {
+    let all = etcdctl(ENDPOINTS.map(str::to_owned).to_vec());
+    let each = || all.endpoints.chunks(1).map(|endpoint| all.to(endpoint));
+    let start_and_write = |composed: &Composed| {
+        composed.tell(&["up", "--detach"]).expect("the project starts");
+        for (nth, one) in each().enumerate() {
+            eventually(PATIENCE, "a write", || one.attempt(&["put", &format!("k{nth}"), "v"]));
+        }
+    };
+    let start_and_read = |composed: &Composed| {
+        composed.tell(&["up", "--detach", "--timeout=20"]).expect("the project starts");
+        for one in each() {
+            let read = || one.attempt(&["get", "k", "--prefix", "--keys-only"]);
+            assert_eq!(eventually(PATIENCE, "a read", read), "k0\n\nk1\n\nk2\n\n");
+        }
+        all.check_same_data();
+    };
+    start_and_write(&Composed::of("compose.yaml"));
+
+    let mut composed = Composed::of("compose.yaml");
+    let former = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/containers/former.yaml");
+    composed.files.push(former);
+    start_and_write(&composed);
+    composed.files.pop();
+    start_and_read(&composed);
+
+    composed.tell(&["rm", "--stop", "--force", "etcd1"]).expect("the container is removed");
+    docker(&["volume", "rm", &format!("{}_etcd1", composed.name)]);
+    start_and_read(&composed);
 }
 
 #[test]
