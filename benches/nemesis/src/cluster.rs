@@ -12,6 +12,7 @@ use integration::Tools;
 use nemesis::{GoClients, Link, Weather};
 use tls::authority::{Authority, Certified, Subject};
 
+use crate::autopilot::{self, AutopilotStatus};
 use crate::machine::{Machine, Program, Role};
 use crate::plan::{Kind, Pace, Security, Setup};
 
@@ -35,7 +36,7 @@ pub(crate) struct Cluster {
     pub(crate) setup: Setup,
     pub(crate) clients: GoClients,
     proxy: Option<Process>,
-    /// One of them is spare.
+    /// One of them is spare. With the autopilot, that one is a replica.
     pub(crate) machines: Vec<Machine>,
     pub(crate) database: Option<Postgres>,
     pub(crate) link: Link,
@@ -70,7 +71,7 @@ impl Cluster {
             machines: machines.collect(),
             database: (setup.kind == Kind::Journal).then(Postgres::start),
             former: match setup.kind {
-                Kind::Raft | Kind::Journal => None,
+                Kind::Raft | Kind::Journal | Kind::Autopilot => None,
                 Kind::BesideRelease => Some(Program::Release),
                 Kind::BesideEtcd | Kind::Etcd => Some(Program::Etcd),
             },
@@ -90,6 +91,12 @@ impl Cluster {
             (machine.role, machine.is_enabled) = (Role::Voter, true);
             let former = self.former.filter(|_| at > 0 || self.setup.kind == Kind::Etcd);
             machine.program = former.unwrap_or(Program::Current);
+        }
+        if self.setup.kind == Kind::Autopilot {
+            fs::create_dir(autopilot::BACKUPS).expect("the folder is writable");
+            for machine in &mut self.machines[self.setup.voters..] {
+                (machine.role, machine.is_enabled) = (Role::Replica, true);
+            }
         }
         self.settle();
         if self.setup.security == Security::TlsAndUsers {
@@ -156,11 +163,14 @@ impl Cluster {
         if self.database.is_some() {
             flags.extend(["--consensus=journal", "--journal-checkpoint-bytes=8192"]);
         }
-        if self.machines[at].role == Role::Replica {
-            flags.push("--learner-serves");
-        }
         let mut flags: Vec<_> = flags.into_iter().map(str::to_owned).collect();
-        flags.extend(self.identity());
+        if self.setup.kind == Kind::Autopilot {
+            self.machines[at].joining = autopilot::flags(&self.machines, self.setup.voters);
+        } else {
+            let is_replica = self.machines[at].role == Role::Replica;
+            flags.extend(is_replica.then(|| "--learner-serves".to_owned()));
+            flags.extend(self.identity());
+        }
         if self.setup.security != Security::Off {
             flags.extend(member_tls_flags(Path::new(TLS), &self.machines[at].name));
         }
@@ -179,9 +189,20 @@ impl Cluster {
         eventually(PATIENCE, "all members serve without faults", || {
             self.supervise_all();
             let leader = self.try_ask(&command).inspect_err(|_| thread::sleep(RETRY_PAUSE))?;
+            if self.setup.kind == Kind::Autopilot {
+                self.check_steered(self.setup.voters)
+                    .inspect_err(|_| thread::sleep(RETRY_PAUSE))?;
+            }
             let leader = self.machines.iter().position(|machine| machine.client_url == leader);
             leader.ok_or("no member leads".to_owned())
         })
+    }
+
+    /// Checks that the autopilot has reached this many voters, and has nothing left to do.
+    pub(crate) fn check_steered(&mut self, voters: usize) -> Result<(), String> {
+        let status = self.etcdctl(&self.members(), "autopilot status -w json")?;
+        let status = AutopilotStatus(serde_json::from_str(&status).expect("the status is JSON"));
+        status.assign(&mut self.machines, voters)
     }
 
     /// Sends a command to the clients that must succeed.

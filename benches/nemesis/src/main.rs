@@ -12,6 +12,7 @@
 //! - At most one member has lost its data at a time.
 //! - A seed repeats the schedule, but not the timing.
 
+mod autopilot;
 mod cluster;
 mod faults;
 mod machine;
@@ -31,7 +32,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::cluster::Cluster;
-use crate::plan::{Kind, Pace};
+use crate::plan::{Kind, Pace, Round, Setup};
 use crate::run::isolated;
 use crate::timeline::Timeline;
 
@@ -54,6 +55,9 @@ struct Options {
     /// The server; `both` fails if etcd's clients fare better in three runs of three
     #[arg(long, value_enum, default_value_t = Servers::Etcdd)]
     server: Servers,
+    /// Members have --autopilot, and the operator adds and removes none of them
+    #[arg(long, conflicts_with = "server")]
+    autopilot: bool,
     /// A folder with etcdd, etcdctl and etcdutl; that of this program by default
     #[arg(long)]
     programs: Option<PathBuf>,
@@ -96,7 +100,7 @@ fn main() -> io::Result<ExitCode> {
     let this = env::current_exe()?;
     let source = options.programs.clone().unwrap_or_else(|| this.with_file_name(""));
     if let Some(seed) = options.inside {
-        let (setup, rounds) = plan::draw(seed);
+        let (setup, rounds) = options.draw(seed);
         let setup = if options.server == Servers::Etcd { setup.for_etcd() } else { setup };
         let pace = if options.server == Servers::Etcdd { Pace::Checked } else { Pace::Fixed };
         println!("seed {seed}: {setup:?}");
@@ -108,8 +112,8 @@ fn main() -> io::Result<ExitCode> {
         options.seeds = (0..options.runs).map(|_| fastrand::u32(..).into()).collect();
     }
     if options.plan {
-        for seed in options.seeds {
-            let (setup, rounds) = plan::draw(seed);
+        for &seed in &options.seeds {
+            let (setup, rounds) = options.draw(seed);
             println!("seed {seed}: {setup:?}");
             rounds.take(options.rounds).for_each(|round| println!("  {round:?}"));
         }
@@ -126,12 +130,18 @@ fn main() -> io::Result<ExitCode> {
     for name in ["etcdd", "etcdctl", "etcdutl"] {
         fs::copy(source.join(name), programs.path().join(name))?;
     }
-    if options.seeds.iter().any(|seed| plan::draw(*seed).0.kind == Kind::BesideRelease)
+    if options.seeds.iter().any(|seed| options.draw(*seed).0.kind == Kind::BesideRelease)
         && let Some(release) = Server::of_release(Release::V0_1_2)
     {
         fs::copy(release.path, programs.path().join("release"))?;
     }
     Ok(Campaign { options, programs, totals: Mutex::default() }.run())
+}
+
+impl Options {
+    fn draw(&self, seed: u64) -> (Setup, impl Iterator<Item = Round>) {
+        plan::draw(seed, if self.autopilot { &[Kind::Autopilot] } else { plan::KINDS })
+    }
 }
 
 impl Campaign {
@@ -151,7 +161,7 @@ impl Campaign {
     }
 
     fn try_seed(&self, seed: u64) {
-        let (setup, programs) = (plan::draw(seed).0, self.programs.path());
+        let (setup, programs) = (self.options.draw(seed).0, self.programs.path());
         if !Server::at(programs.join("etcdd")).has_parts(setup.parts) {
             return println!("seed {seed}: skipped, because the server lacks {:?}", setup.parts);
         }
@@ -216,6 +226,8 @@ impl Campaign {
     }
 
     fn flags(&self, server: Servers) -> [String; 2] {
-        [format!("--rounds={}", self.options.rounds), format!("--server={server:?}").to_lowercase()]
+        let server = format!("--server={server:?}").to_lowercase();
+        let choice = if self.options.autopilot { "--autopilot".to_owned() } else { server };
+        [format!("--rounds={}", self.options.rounds), choice]
     }
 }

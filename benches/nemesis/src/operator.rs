@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tls::authority::Certified;
 
+use crate::autopilot::BACKUPS;
 use crate::cluster::{Cluster, PASSWORD, RETRY_PAUSE, TLS};
 use crate::machine::{Program, Role};
 use crate::plan::{Kind, Order, Security, Step};
@@ -47,6 +48,10 @@ enum Action {
     WriteCertificate,
     WriteKey,
     CheckCertificate,
+    Drain,
+    EndDrain,
+    SetVoters(usize),
+    AwaitVoters(usize),
 }
 
 impl Procedure {
@@ -91,6 +96,9 @@ impl Procedure {
             }
             (Step::Downgrade, Some(former)) => vec![Stop, Assign(role, former), Start],
             (Step::Upgrade | Step::Downgrade, _) => vec![Stop, Start],
+            (Step::LoseMachine | Step::Drain | Step::Resize, _) => {
+                return Self::with_autopilot(cluster, step, order, at);
+            }
             (Step::Compact, _) => vec![Compact],
             (Step::Defragment, _) => either(&[Compact, Defragment], &[Defragment, Compact]),
             (Step::BackUp | Step::Restore, _) => either(&[BackUp], &[BackUp, Compact, BackUp]),
@@ -105,6 +113,24 @@ impl Procedure {
         }
         this.actions.extend(actions.into_iter().map(|action| (action, at)));
         this
+    }
+
+    /// In the wrong order, the operator takes the step back without waiting for the autopilot.
+    fn with_autopilot(cluster: &Cluster, step: Step, order: Order, at: usize) -> Self {
+        use Action::{AwaitVoters, Drain, EndDrain, SetVoters, Start, Stop};
+        let (few, all) = (cluster.setup.voters, cluster.machines.len());
+        let actions = match (step, order) {
+            (Step::LoseMachine, Order::Right) => vec![Stop, AwaitVoters(few), Start],
+            (Step::LoseMachine, Order::Wrong) => vec![Stop, Start],
+            (Step::Drain, Order::Right) => vec![Drain, Stop, Start],
+            (Step::Drain, Order::Wrong) => vec![Drain, EndDrain],
+            (_, Order::Right) => vec![SetVoters(all), AwaitVoters(all), SetVoters(few)],
+            (_, Order::Wrong) => vec![SetVoters(all), SetVoters(few)],
+        };
+        // The autopilot chooses which voters leave.
+        let changing = if step == Step::Resize { cluster.members() } else { vec![at] };
+        let actions = actions.into_iter().map(|action| (action, at)).collect();
+        Self { actions, changing, certificate: None }
     }
 
     /// Adds a member on a spare machine.
@@ -194,6 +220,10 @@ impl Procedure {
             // Its work has a low priority, and takes long on a busy machine.
             Defragment => drop(cluster.etcdctl(&[at], "defrag --command-timeout=50s")?),
             BackUp => back_up(cluster)?,
+            Drain => request(cluster, &format!("member drain m{at}"))?,
+            EndDrain => request(cluster, &format!("member drain m{at} --undo"))?,
+            SetVoters(count) => request(cluster, &format!("autopilot set --voters={count}"))?,
+            AwaitVoters(count) => cluster.check_steered(count)?,
             WriteCertificate => write(format!("m{at}.pem"), &certificate().certificate),
             WriteKey => write(format!("m{at}-key.pem"), &certificate().key),
             CheckCertificate => {
@@ -238,9 +268,9 @@ impl Procedure {
     }
 }
 
-/// Adds the setup's replicas to a cluster that has none.
+/// Adds the setup's replicas that the cluster lacks.
 pub(crate) fn add_replicas(cluster: &mut Cluster) {
-    for _ in 0..cluster.setup.replicas {
+    for _ in cluster.with_role(Role::Replica).len()..cluster.setup.replicas {
         let mut join = Procedure::join(cluster, Role::Replica, Program::Current, Order::Right);
         join.advance(cluster, 100);
         cluster.settle();
@@ -278,6 +308,23 @@ pub(crate) fn restore(cluster: &mut Cluster) -> u64 {
     cluster.settle();
     add_replicas(cluster);
     revision_of_backup(cluster)
+}
+
+/// Waits until the scheduled backups have all writes that are acknowledged at present.
+pub(crate) fn await_backup(cluster: &mut Cluster) {
+    note("check", "backups");
+    let acknowledged: u64 = cluster.ask("revision").parse().expect("a revision is a number");
+    eventually(PATIENCE, &format!("a scheduled backup of revision {acknowledged}"), || {
+        thread::sleep(RETRY_PAUSE);
+        request(cluster, &format!("backup restore {BACKUPS} merged.db"))?;
+        fs::rename("merged.db", "backup.db").expect("the folder is writable");
+        let saved = revision_of_backup(cluster);
+        if saved >= acknowledged { Ok(()) } else { Err(format!("they end at revision {saved}")) }
+    });
+}
+
+fn request(cluster: &Cluster, words: &str) -> Result<(), String> {
+    cluster.etcdctl(&cluster.members(), words).map(drop)
 }
 
 /// Continues the cluster's backups, and merges them into the file `backup.db`.

@@ -20,6 +20,8 @@ pub(crate) struct Setup {
 pub(crate) enum Kind {
     Raft,
     Journal,
+    /// All machines run with `--autopilot` and the same flags.
+    Autopilot,
     /// All founders but one run etcd.
     BesideEtcd,
     /// All founders but one run the last release.
@@ -89,6 +91,12 @@ pub(crate) enum Step {
     BackUp,
     Restore,
     RotateCertificate,
+    /// Keeps a machine down until the autopilot has removed its member.
+    LoseMachine,
+    /// Drains a member, and restarts it or ends the drain.
+    Drain,
+    /// Asks the autopilot for more voters, and then for the former number.
+    Resize,
 }
 
 /// Whether the operator follows the manual.
@@ -116,17 +124,27 @@ const PARTS: [&[&str]; 6] = [
     &["--consensus=raftrs"],
 ];
 
-/// The setup and the endless rounds of a seed.
-pub(crate) fn draw(seed: u64) -> (Setup, impl Iterator<Item = Round>) {
+/// The kinds of setups without `--autopilot`. A change gives the seeds other plans.
+pub(crate) const KINDS: &[Kind] = {
     use Kind::{BesideEtcd, BesideRelease, Journal, Raft};
+    &[Raft, Raft, Raft, Raft, Journal, BesideEtcd, BesideRelease]
+};
+
+/// The setup and the endless rounds of a seed.
+pub(crate) fn draw(seed: u64, kinds: &'static [Kind]) -> (Setup, impl Iterator<Item = Round>) {
+    use Kind::{Autopilot, BesideEtcd, BesideRelease, Raft};
     use Security::{Off, Tls, TlsAndUsers};
     let mut rng = Rng::with_seed(seed).fork();
-    let kind = pick(&mut rng, &[Raft, Raft, Raft, Raft, Journal, BesideEtcd, BesideRelease]);
+    let kind = pick(&mut rng, kinds);
     let is_mixed = matches!(kind, BesideEtcd | BesideRelease);
     let setup = Setup {
         kind,
-        voters: if is_mixed { 3 } else { pick(&mut rng, &[1, 3, 3, 3, 5]) },
-        replicas: if kind == Raft { pick(&mut rng, &[0, 0, 0, 1, 2]) } else { 0 },
+        voters: if is_mixed || kind == Autopilot { 3 } else { pick(&mut rng, &[1, 3, 3, 3, 5]) },
+        replicas: match kind {
+            Raft => pick(&mut rng, &[0, 0, 0, 1, 2]),
+            Autopilot => pick(&mut rng, &[0, 0, 1]),
+            _ => 0,
+        },
         has_proxy: rng.u8(..4) == 0,
         security: pick(&mut rng, &[Off, Off, Tls, TlsAndUsers]),
         parts: if kind == Raft && rng.bool() { pick(&mut rng, &PARTS) } else { &[] },
@@ -137,13 +155,18 @@ pub(crate) fn draw(seed: u64) -> (Setup, impl Iterator<Item = Round>) {
         // Faults often share a member, so that many rounds keep a quorum.
         let favourite = rng.usize(..3);
         let rank = |rng: &mut Rng| if rng.bool() { favourite } else { rng.usize(..7) };
-        Round {
+        let mut round = Round {
             faults: (0..rng.usize(1..=4)).map(|_| (pick(rng, &faults), rank(rng))).collect(),
             gap: Duration::from_millis(pick(rng, &[0, 50, 300, 1_200])),
             hold: Duration::from_millis(pick(rng, &[100, 1_000, 2_500, 5_000])),
             step: (pick(rng, &steps), pick(rng, &[Order::Right, Order::Wrong]), rank(rng)),
             head_start: rng.usize(..100),
+        };
+        if kind == Autopilot && round.step.0 == Step::Wipe {
+            // A wipe precedes the faults. During a replacement, it could hit one of two voters.
+            round.head_start = round.head_start.max(50);
         }
+        round
     });
     (setup, rounds)
 }
@@ -175,6 +198,7 @@ impl Setup {
         use Step::*;
         let mut steps = vec![Move, UpdateUrl, Compact, Compact, Defragment, BackUp];
         match self.kind {
+            Kind::Autopilot => return vec![Wipe, LoseMachine, Drain, Resize],
             Kind::Journal => steps.extend([Restore, Wipe]),
             Kind::Raft | Kind::Etcd if self.voters == 1 => steps.push(Restore),
             Kind::Raft | Kind::Etcd => steps.extend([Restore, Wipe, Replace]),

@@ -8,8 +8,8 @@ use rustix::process::Signal;
 
 use crate::cluster::Cluster;
 use crate::faults::Faults;
-use crate::operator::{Procedure, add_replicas, restore};
-use crate::plan::{Pace, Round, Step};
+use crate::operator::{Procedure, add_replicas, await_backup, restore};
+use crate::plan::{Kind, Pace, Round, Step};
 use crate::timeline::note;
 
 /// A command that runs its arguments with a network, mounts and processes of their own. The kernel
@@ -28,6 +28,9 @@ pub(crate) fn play(mut cluster: Cluster, rounds: impl Iterator<Item = Round>, pa
         add_replicas(&mut cluster);
         cluster.ask(&format!("begin {}", cluster.endpoints()));
         rounds.for_each(|round| play_round(&mut cluster, &round, pace));
+        if cluster.setup.kind == Kind::Autopilot {
+            await_backup(&mut cluster);
+        }
         check(&mut cluster);
         cluster.machines.iter_mut().for_each(|machine| machine.stop(Signal::KILL));
     }));

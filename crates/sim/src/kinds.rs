@@ -37,6 +37,8 @@ pub enum FaultKind {
     Diverge,
     /// An operator enables a downgrade, or restarts a member with the older version.
     Downgrade,
+    /// An operator drains a member, or ends the drain.
+    Drain,
     /// A clock runs fast or slow.
     Drift,
     /// A write or sync of an engine fails.
@@ -67,6 +69,8 @@ pub enum FaultKind {
     LoseEngine,
     /// The leader ends, is paused or is isolated, and returns soon.
     LoseLeader,
+    /// A member stays down, unless the cluster has no leader without it.
+    LoseMachine,
     /// The journal's engine fails over, and loses writes that were done.
     LossyFailover,
     /// All links are restored.
@@ -107,6 +111,8 @@ pub enum FaultKind {
     RotLog,
     /// A received snapshot is damaged before it is installed.
     RotSnapshot,
+    /// An operator sets the wanted number of voters.
+    SetVoters,
     /// A link has little bandwidth.
     SlowLink,
     /// For a while, all logs are slow.
@@ -131,7 +137,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// All kinds.
-    pub const ALL: [Self; 55] = [
+    pub const ALL: [Self; 58] = [
         Self::AddMember,
         Self::AddLearner,
         Self::ClientDies,
@@ -142,6 +148,7 @@ impl FaultKind {
         Self::DeafFollower,
         Self::Diverge,
         Self::Downgrade,
+        Self::Drain,
         Self::Drift,
         Self::EngineError,
         Self::FalseReport,
@@ -157,6 +164,7 @@ impl FaultKind {
         Self::LoseDirectory,
         Self::LoseEngine,
         Self::LoseLeader,
+        Self::LoseMachine,
         Self::LossyFailover,
         Self::Mend,
         Self::MendOne,
@@ -177,6 +185,7 @@ impl FaultKind {
         Self::RotEngine,
         Self::RotLog,
         Self::RotSnapshot,
+        Self::SetVoters,
         Self::SlowLink,
         Self::SlowLogs,
         Self::StalledLog,

@@ -40,6 +40,10 @@
 //! quorum (`checks/histories.rs`). Some of these runs end with a failover that loses acknowledged
 //! entries (`world/settling.rs`). They have no users and no upkeep.
 //!
+//! With [`Options::autopilot`], the leader chooses the voters (`world/steering.rs`), and an operator
+//! only provides machines and states wishes (`nemesis/autopilot.rs`). The members of a world have
+//! fixed IDs, so each such run also plays the autopilot's starts in a simpler model (`fleet.rs`).
+//!
 //! # Invariants
 //!
 //! - A run depends on its seed alone, not on real clocks, threads or memory addresses.
@@ -66,6 +70,13 @@
 //!   early.
 //! - At the end, every member has the right keyspace, no alarm is left, and all promotions,
 //!   upgrades and downgrades are complete. This needs a majority of voters with the right data.
+//!
+//! With the autopilot:
+//!
+//! - One change of members happens at a time, and to the voters for which it was decided.
+//! - A member is removed only if it is surplus, or has been silent for the set time.
+//! - At the end, the cluster has the wanted voters, none of them is lost, and a preferred one leads.
+//! - No cluster is founded while a machine has data, or an empty one while there are backups.
 //!
 //! With a journal:
 //!
@@ -98,6 +109,7 @@ mod checks;
 mod clock;
 mod disk;
 mod engine;
+mod fleet;
 mod kinds;
 mod machine;
 mod member;

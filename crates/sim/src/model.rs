@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use proto::autopilotpb::Registry;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionResponse, LeaseGrantResponse,
@@ -22,7 +23,7 @@ use proto::etcdserverpb::{
 use proto::spliced::{RangeResponse, TxnResponse};
 use state::auth::Caller;
 use state::open::{self, ClusterTransition};
-use state::{Command, Level, Members, Refusal, Verdict};
+use state::{Command, Level, Members, Operation, Refusal, Verdict};
 use units::{Entry, EntryKind, Index};
 
 pub(crate) use keyspace::{Happened, Keyspace, within};
@@ -61,6 +62,8 @@ pub(crate) struct Model {
     floors: Vec<Index>,
     /// The members before the newest entry that was meant to do so.
     pub(crate) members: Arc<Members>,
+    /// The wanted number of voters in each version of the registry.
+    pub(crate) wanted_voters: Vec<usize>,
     /// The revisions that could be read after each entry. The first item is the initial state.
     states: Vec<At>,
     /// The request ID and the result of each command.
@@ -101,6 +104,7 @@ impl Default for Model {
             is_open: false,
             floors: Vec::new(),
             members: Arc::default(),
+            wanted_voters: vec![0],
             states,
             ends: BTreeMap::new(),
         }
@@ -182,7 +186,19 @@ impl Model {
             let caller = Caller { user: &header.username, revision: header.auth_revision };
             self.permits(caller, &Use::of_command(command), before)?;
         }
-        self.command(index, command)
+        match Operation::of(command) {
+            Operation::SetRegistry(next) => self.set_registry(next),
+            _ => self.command(index, command),
+        }
+    }
+
+    fn set_registry(&mut self, encoded: &[u8]) -> End {
+        let next = Registry::decode(encoded).expect("members encode the registry");
+        if next.version != self.wanted_voters.len() as u64 {
+            return Err(Refusal::Compacted);
+        }
+        self.wanted_voters.push(next.voters as usize);
+        Ok(Verdict::Done)
     }
 
     fn raise_level(&mut self, id: u64, version: &str) -> End {

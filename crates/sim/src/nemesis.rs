@@ -1,5 +1,6 @@
 //! Injects faults, and acts as an operator at the same time.
 
+mod autopilot;
 mod damage;
 mod data;
 mod failover;
@@ -89,6 +90,9 @@ impl World {
             | FaultKind::LoseLeader
             | FaultKind::SlowLogs
             | FaultKind::StalledLog => return self.provoke_failover(kind, one, ids),
+            FaultKind::Drain | FaultKind::LoseMachine | FaultKind::SetVoters => {
+                return self.provoke_autopilot(kind, one);
+            }
             FaultKind::Downgrade if runs => return self.downgrade(one),
             FaultKind::Migrate if runs => self.migrate_at_random(one)?,
             FaultKind::Repair if runs => {

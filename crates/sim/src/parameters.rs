@@ -88,6 +88,15 @@ pub(crate) struct Parameters {
     pub(crate) starts: StartParameters,
     /// The behaviour of the journal, if the members use one.
     pub(crate) journal: Option<JournalParameters>,
+    pub(crate) autopilot: Option<AutopilotParameters>,
+}
+
+/// The flags of members with the autopilot.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AutopilotParameters {
+    pub(crate) replace_after: Duration,
+    /// The number of different priorities.
+    pub(crate) priorities: u64,
 }
 
 /// What a journal does to calls.
@@ -293,6 +302,10 @@ const JOURNAL_GROUPS: [(u64, &[FaultKind]); 7] = [
     (250, &[FaultKind::AddMember, FaultKind::Remove]),
 ];
 
+/// Like [`GROUPS`], for the runs with the autopilot.
+const AUTOPILOT_GROUPS: [(u64, &[FaultKind]); 3] =
+    [(400, &[FaultKind::Drain]), (700, &[FaultKind::LoseMachine]), (600, &[FaultKind::SetVoters])];
+
 impl Parameters {
     /// Each topic has its own stream of numbers, so that a change of one leaves the others alone.
     pub(crate) fn of_seed(seed: u64, part: ConsensusPart) -> Self {
@@ -305,6 +318,34 @@ impl Parameters {
         }
         let drawn = drawn.with_upkeep(&mut stream("upkeep")).with_failover(&mut stream("failover"));
         Self { part, ..drawn.with_starts(&mut stream("starts")) }
+    }
+
+    /// The parameters of a run with the autopilot. Its steps take seconds, so there are few clients
+    /// and faults.
+    pub(crate) fn of_autopilot(seed: u64, part: ConsensusPart) -> Self {
+        assert!(part != ConsensusPart::Journal, "the autopilot does not work with a journal");
+        let random = &mut Random::new(seed).stream("autopilot", 0);
+        let mut drawn = Self::draw(random).with_failover(random);
+        let kept_permille = *random.pick(&[100, 400, 1_000]);
+        drawn.kinds.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
+        drawn.kinds.retain(|_| random.permille(kept_permille));
+        add_groups(&mut drawn.kinds, &AUTOPILOT_GROUPS, random);
+        (drawn.failover.at_newest_level, drawn.starts.is_strict) = (true, random.permille(700));
+        let replace_after = random.duration(&millis(1_000, 8_000));
+        Self {
+            part,
+            members: *random.pick(&[1, 3, 3, 3, 5]),
+            clients: 2,
+            think: millis(0, 2_000),
+            fault_every: random.pick(&[millis(100, 1_500), millis(500, 5_000)]).clone(),
+            mixed: false,
+            upkeep: Some(UpkeepParameters::draw(random)),
+            autopilot: Some(AutopilotParameters {
+                replace_after,
+                priorities: random.within(1..=3),
+            }),
+            ..drawn
+        }
     }
 
     pub(crate) fn draw(random: &mut Random) -> Self {
@@ -353,6 +394,7 @@ impl Parameters {
             failover: FailoverParameters::default(),
             starts: StartParameters::default(),
             journal: None,
+            autopilot: None,
         }
     }
 

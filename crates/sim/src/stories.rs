@@ -96,6 +96,7 @@ fn calm(members: usize) -> Parameters {
         upkeep: None,
         failover: FailoverParameters::default(),
         journal: None,
+        autopilot: None,
     }
 }
 

@@ -16,9 +16,10 @@ mod registering;
 mod run;
 mod settling;
 mod starts;
+mod steering;
 mod tasks;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,6 +191,8 @@ pub(crate) struct World {
     pub(crate) newest_state: Option<Arc<Published>>,
     /// What the upkeep of each member waits for.
     tasks: BTreeMap<NodeId, Tasks>,
+    /// Each member that the autopilot has tried to promote or remove, with the voters at that time.
+    decisions: BTreeSet<(NodeId, Vec<NodeId>)>,
     pub(crate) network: Network,
     /// The journal, if the members use one.
     pub(crate) database: Option<Database>,
@@ -220,7 +223,8 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
-        Self::of(Parameters::of_seed(seed, options.part), seed, options)
+        let draw = if options.autopilot { Parameters::of_autopilot } else { Parameters::of_seed };
+        Self::of(draw(seed, options.part), seed, options)
     }
 
     /// A world with these parameters.
@@ -241,6 +245,7 @@ impl World {
             configuration: (Index(0), founders),
             newest_state: None,
             tasks: BTreeMap::new(),
+            decisions: BTreeSet::new(),
             network: Network::new(parameters.network.clone(), root.stream("network", 0)),
             database: parameters.journal.clone().map(|it| Database::new(it, &root)),
             histories: Histories::default(),

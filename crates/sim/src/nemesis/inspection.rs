@@ -21,6 +21,7 @@ impl World {
     /// Does what the manual leaves to an operator.
     pub(crate) fn inspect(&mut self) -> Result<(), Violation> {
         self.schedule_inspection();
+        self.provide_machines()?;
         let mut running = self.ids();
         running.retain(|id| self.running(*id).is_some());
         if running.is_empty() {
@@ -71,6 +72,9 @@ impl World {
             let wrong = voters.iter().filter(differs).count();
             let can_clear = 2 * wrong < voters.len() && self.has_right_majority();
             return can_clear.then_some("clear an alarm");
+        }
+        if self.parameters.autopilot.is_some() {
+            return self.steering_left(&state);
         }
         // The other duties need an answer of each member.
         let members = || state.members.current.keys().map(|id| &self.members[id]);

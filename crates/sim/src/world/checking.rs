@@ -44,7 +44,10 @@ impl World {
                 self.log.add(self.now, || format!("{id} proposes to compact to {to}"));
             }
             Fact::Covered(index) => self.check_covered(id, index),
-            Fact::Follows => member.lives.demoted(),
+            Fact::Follows => {
+                member.lives.demoted();
+                self.withdraw_change(id);
+            }
             Fact::HashedCompaction if member.is_suspect => self.upkeep_checks.suspect_hashed(id),
             Fact::HashedCompaction => {}
             Fact::InstallBegins(index) => {
@@ -60,6 +63,7 @@ impl World {
                 checks.is_complete(id, term, |position| member.durable.holds(position))?;
                 checks.tally.note("election");
                 self.log.add(self.now, || format!("{id} leads term {term}"));
+                self.tasks_of(id).steering.has_led = true;
                 self.replay_proposals(id);
             }
             Fact::LogInstalled(index) => member.durable.installed(index),
@@ -215,6 +219,7 @@ impl World {
         let (index, conf_state) = (published.applied.index, &published.conf_state);
         if index > self.configuration.0 {
             if **conf_state != self.configuration.1 {
+                self.check_voters(index)?;
                 self.checks.tally.note(change(&self.configuration.1, conf_state));
                 self.log.add(self.now, || format!("at {index}: {conf_state:?}"));
             }

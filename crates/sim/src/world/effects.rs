@@ -213,6 +213,7 @@ impl World {
         // A node that starts does not know whether the disk is full.
         self.send_to_node(id, Event::Intake(if full { Intake::Closed } else { Intake::Open }))?;
         self.next_engine_sync(id);
+        self.introduce(id)?;
         self.oversee(id, lifecycle::oversight::Event::Done)?;
         self.update_connections()
     }

@@ -119,6 +119,7 @@ impl World {
         };
         let settled = !self.parameters.kinds.iter().any(may_change)
             && !self.parameters.has_data_faults()
+            && self.parameters.autopilot.is_none()
             && self.database.is_none();
         if self.parameters.kinds.is_empty() || !settled || self.nemesis.permille(600) {
             return Ok(());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use node::Ticket;
-use units::{Index, NodeId};
+use units::{Index, NodeId, Time};
 use upkeep::{Output, QuestionId, ReceivedCopy, TaskError, TaskId};
 
 use crate::machine::Records;
@@ -30,6 +30,23 @@ pub(super) struct Tasks {
     pub(super) connected: BTreeSet<NodeId>,
     /// Its applied index when it last looked for learners to promote.
     pub(super) chosen_at: Index,
+    pub(super) steering: SteeringRecord,
+}
+
+/// What a member with the autopilot has done and received since its start.
+#[derive(Default)]
+pub(super) struct SteeringRecord {
+    pub(super) has_led: bool,
+    /// The version of the registry when the last round began.
+    pub(super) version: usize,
+    /// The open questions of that round.
+    pub(super) asked: BTreeMap<TaskId, NodeId>,
+    /// When each peer has last answered, or else was first asked.
+    pub(super) silent_since: BTreeMap<NodeId, Time>,
+    /// [`Tasks::chosen_at`] when it last chose a learner. Each round overwrites that field.
+    pub(super) chosen_at: Option<Index>,
+    /// Its last change of members.
+    pub(super) change: Option<TaskId>,
 }
 
 /// The task that waits for the result of a call.

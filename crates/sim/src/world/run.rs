@@ -9,15 +9,21 @@ use units::Time;
 use super::World;
 use crate::checks::Violation;
 use crate::checks::order::{self, Verdict};
+use crate::fleet;
 use crate::kinds::{FaultKind, FaultKinds};
 use crate::part::ConsensusPart;
-use crate::tally::Tally;
+use crate::tally::{RunLog, Tally};
+
+/// How often a run with the autopilot plays its starts. They take far less time than the world.
+const FLEETS: u64 = 10;
 
 /// The options of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The consensus implementation of the members.
     pub part: ConsensusPart,
+    /// Whether the members have the autopilot. A seed then means another run.
+    pub autopilot: bool,
     /// The number of events before the world is healed.
     pub events: u64,
     /// Faults that are not injected.
@@ -45,7 +51,7 @@ impl Options {
     pub fn of(events: u64) -> Self {
         let (without, clients_max, story) = (FaultKinds::default(), usize::MAX, false);
         let (part, judge) = (ConsensusPart::default(), Oracles::Both);
-        Self { part, events, without, clients_max, story, judge }
+        Self { part, autopilot: false, events, without, clients_max, story, judge }
     }
 }
 
@@ -94,6 +100,10 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
     let mut world = World::new(seed, options);
     // After a panic, only the log and the number of events are read from the world.
     let end = catch_unwind(AssertUnwindSafe(|| {
+        for nth in (0..FLEETS).filter(|_| options.autopilot) {
+            fleet::run(world.root.stream("fleet", nth), &mut world.checks.tally, &mut world.log)?;
+            world.log = RunLog::new(options.story);
+        }
         world.begin()?;
         while world.events < options.events {
             world.step()?;

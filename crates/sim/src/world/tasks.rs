@@ -35,6 +35,7 @@ impl World {
             Effect::Run { id: task, task: what } => {
                 self.log.add(self.now, || format!("{id} begins {task:?}: {}", describe(&what)));
                 self.tasks_of(id).open.insert(task);
+                self.check_steering(id, task, &what)?;
                 self.spring_ambush(id, &what);
                 return self.run_task(id, task, what);
             }
@@ -83,6 +84,7 @@ impl World {
             Task::ReceiveCopy { from, header } => {
                 self.tasks_of(id).receiving = Some((task, from, header));
             }
+            Task::Remove(member) => self.remove(id, task, member)?,
             Task::Replay => {
                 if let Some(result) = self.read(id, |it| Ok(it.replay(&it.machine.applied())))? {
                     self.finish_after_work(id, task, result.map(|()| Output::Done));
@@ -138,7 +140,8 @@ impl World {
     }
 
     fn promote(&mut self, id: NodeId, task: TaskId, learner: NodeId) -> Result<(), Violation> {
-        let chosen_at = self.tasks_of(id).chosen_at;
+        let tasks = self.tasks_of(id);
+        let chosen_at = tasks.steering.chosen_at.unwrap_or(tasks.chosen_at);
         self.upkeep_checks.promoted(learner, chosen_at)?;
         if !self.members[&id].running.as_ref().is_some_and(Running::leads) {
             self.finish_after(id, task, Duration::ZERO, Err(RequestError::NotLeader.into()));
@@ -163,7 +166,7 @@ impl World {
     }
 
     /// Sends a request to the node. The task ends with the answer, or after the request timeout.
-    fn wait_for_node(
+    pub(super) fn wait_for_node(
         &mut self,
         (id, task): (NodeId, TaskId),
         request: impl FnOnce(Ticket) -> Event,
@@ -205,6 +208,7 @@ impl World {
             return Ok(());
         }
         self.log.add(self.now, || format!("{id} ends {task:?}: {result:?}"));
+        self.record_answer(id, task, &result);
         if self.members[&id].offline.is_some() {
             return self.with_offline(id, |repair, now| repair.finished(now, task, result));
         }

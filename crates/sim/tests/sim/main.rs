@@ -20,6 +20,18 @@ const OF_JOURNALS: [&str; 7] = [
     "snapshot installed",
 ];
 
+/// Situations that the runs with the autopilot must contain.
+const OF_AUTOPILOTS: [&str; 8] = [
+    "autopilot: dead voter",
+    "autopilot: leadership moved",
+    "autopilot: surplus voter",
+    "fleet: healed",
+    "fleet: repaired",
+    "fleet: restored",
+    "fleet: set aside",
+    "learner promoted",
+];
+
 fn run_worlds(seeds: impl IntoIterator<Item = u64>, part: ConsensusPart) {
     for seed in seeds {
         if let Err(failure) = run(seed, &Options { part, ..Options::of(EVENTS) }) {
@@ -45,14 +57,23 @@ fn worlds_with_mixed_consensus_violate_no_invariant() {
 
 #[test]
 fn worlds_with_a_journal_violate_no_invariant_and_meet_its_faults() {
+    meet(&OF_JOURNALS, 60, &Options { part: ConsensusPart::Journal, ..Options::of(EVENTS) });
+}
+
+#[test]
+fn worlds_with_the_autopilot_violate_no_invariant_and_meet_its_steps() {
+    meet(&OF_AUTOPILOTS, 8, &Options { autopilot: true, ..Options::of(3 * EVENTS) });
+}
+
+fn meet(situations: &[&str], seeds: u64, options: &Options) {
     let mut tally = Tally::default();
-    for seed in 1..=60 {
-        match run(seed, &Options { part: ConsensusPart::Journal, ..Options::of(EVENTS) }) {
+    for seed in 1..=seeds {
+        match run(seed, options) {
             Ok(report) => tally.join(&report.tally),
             Err(failure) => panic!("seed {seed}: {}", failure.violation),
         }
     }
-    for situation in OF_JOURNALS {
+    for &situation in situations {
         assert!(tally.iter().any(|(what, _)| what == situation), "no run has: {situation}");
     }
 }

@@ -33,10 +33,11 @@ pub(crate) fn append(
     }
     writeln!(
         file,
-        "| {} | {version} | {} | {} | {} | {} | {} | {:.1} | {} | {} | {} | {} | {} \
+        "| {} | {version} | {}{} | {} | {} | {} | {} | {:.1} | {} | {} | {} | {} | {} \
          | {cpu_minutes:.1} | {} |",
         jiff::Timestamp::now().strftime("%F"),
         soak.options.part.name(),
+        if soak.options.autopilot { " --autopilot" } else { "" },
         soak.first,
         total.seeds,
         soak.options.events,

@@ -22,6 +22,7 @@ const USAGE: &str = "usage:
       tests that the checks find each planted bug (needs the feature planted)
 
 options for one and for many seeds:
+  --autopilot       members have the autopilot; not with a journal
   --consensus NAME  consensus of the members: raft (default), raftrs, either or journal
   --order-alone     check what clients see only by the search for an order
   --plant Bug       plant this bug (needs the feature planted)";
@@ -73,6 +74,7 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
     let mut arguments = arguments.iter();
     while let Some(flag) = arguments.next() {
         match flag.as_str() {
+            "--autopilot" => asked.options.autopilot = true,
             "--shrink" => asked.shrink = true,
             "--ledger" => asked.ledger = true,
             "--seed" => asked.seed = Some(arguments.next()?.parse().ok()?),
@@ -101,7 +103,7 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
             _ => return None,
         }
     }
-    Some(asked)
+    (!asked.options.autopilot || asked.options.part != ConsensusPart::Journal).then_some(asked)
 }
 
 /// Runs one seed. If it fails, prints the log of the run.

@@ -74,6 +74,10 @@ pub(crate) fn run_and_tell(seed: u64, options: Options) -> ExitCode {
         .map(ToString::to_string)
         .collect();
     print!("repeat with: --seed {seed} --events {} --clients {}", best.events, best.clients_max);
-    println!(" --without {}", without.join(","));
+    println!(
+        " --without {}{}",
+        without.join(","),
+        if best.autopilot { " --autopilot" } else { "" }
+    );
     ExitCode::FAILURE
 }

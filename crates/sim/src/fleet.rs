@@ -1,0 +1,442 @@
+//! Machines that start with the autopilot: the real [`Lifecycle`] over a model of all else.
+//!
+//! In each step, one machine carries out one effect, or a fault hits it. Consensus is a single list
+//! of members, which a running member reads and changes while it reaches a quorum.
+
+use std::sync::Arc;
+
+use lifecycle::canvass::{Canvass, ClusterReport, Holding, Presence};
+use lifecycle::{
+    Aside, Cause, Contents, Directory, Effect, Event, Flags, Lifecycle, LogSummary, MemberView,
+    Next, Origin, RepairNote, StopReason,
+};
+use raftlog::Identity;
+use state::Member;
+use units::{ClusterId, HardState, Index, NodeId, Position, Term, Time};
+
+use crate::checks::{Violation, ensure};
+use crate::random::Random;
+use crate::tally::{RunLog, Tally};
+
+/// The steps with faults. They are enough for several foundings and replacements.
+const FAULTY_STEPS: u64 = 1_500;
+
+/// The steps without faults within which all machines must serve. Each needs fewer than 100.
+const HEALED_STEPS: u64 = 2_000;
+
+struct Fleet<'a> {
+    random: Random,
+    tally: &'a mut Tally,
+    log: &'a mut RunLog,
+    flags: Flags,
+    machines: Vec<Machine>,
+    /// The first machines are the founders.
+    founders: usize,
+    /// Whether the flags of the other machines list the founders, too.
+    spares_know_founders: bool,
+    /// What the cluster has committed.
+    cluster: ClusterReport,
+    has_backups: bool,
+    /// Whether so much data is lost that a person must decide.
+    needs_operator: bool,
+}
+
+#[derive(Default)]
+struct Machine {
+    files: Files,
+    has_former_data: bool,
+    /// Only machines on the same side of a partition reach each other.
+    is_cut_off: bool,
+    /// The machine of its process, and the effect that comes next.
+    process: Option<(Lifecycle, Effect)>,
+    /// What the process shows before it runs a member.
+    shown: Option<Presence>,
+    /// Whether the process runs a member.
+    runs: bool,
+}
+
+#[derive(Default)]
+struct Files {
+    has_engine: bool,
+    log: Option<Identity>,
+    note: Option<RepairNote>,
+    /// What the member has stored of its cluster.
+    data: Option<ClusterReport>,
+}
+
+/// Runs machines with faults, and then without.
+pub(crate) fn run(
+    mut random: Random,
+    tally: &mut Tally,
+    log: &mut RunLog,
+) -> Result<(), Violation> {
+    let (founders, fault_permille) = (*random.pick(&[1, 3, 3, 3, 5]), *random.pick(&[20, 60, 150]));
+    let (restores, learners_max) = (random.permille(700), usize::MAX);
+    let mut fleet = Fleet {
+        flags: Flags {
+            autopilot: true,
+            auto_repair: true,
+            restores,
+            learners_max,
+            ..Flags::default()
+        },
+        machines: (0..founders + 2).map(|_| Machine::default()).collect(),
+        founders,
+        spares_know_founders: random.permille(500),
+        cluster: ClusterReport::default(),
+        has_backups: false,
+        needs_operator: false,
+        random,
+        tally,
+        log,
+    };
+    for _ in 0..FAULTY_STEPS {
+        let at = fleet.random.below(fleet.machines.len());
+        if fleet.random.permille(fault_permille) { fleet.disturb(at) } else { fleet.step(at)? }
+    }
+    fleet.heal()
+}
+
+impl Fleet<'_> {
+    fn heal(&mut self) -> Result<(), Violation> {
+        self.machines.iter_mut().for_each(|machine| machine.is_cut_off = false);
+        if self.needs_operator {
+            return Ok(());
+        }
+        for _ in 0..HEALED_STEPS {
+            if (0..self.machines.len())
+                .all(|at| self.machines[at].runs && self.listed(at).is_some())
+            {
+                self.tally.note("fleet: healed");
+                return Ok(());
+            }
+            let at = self.random.below(self.machines.len());
+            self.step(at)?;
+        }
+        let processes = self.machines.iter().flat_map(|machine| &machine.process);
+        let waits: Vec<_> = processes.map(|(lifecycle, _)| lifecycle.wait()).collect();
+        Err(Violation(format!("healed machines do not form a cluster: {waits:?}")))
+    }
+
+    fn disturb(&mut self, at: usize) {
+        let what = match self.random.below(100) {
+            0..30 => {
+                self.machines[at].end();
+                "crash"
+            }
+            30..60 => {
+                self.machines[at].is_cut_off = self.random.permille(300);
+                if self.machines[at].is_cut_off { "cut off" } else { "connected" }
+            }
+            60..75 if self.replace(at) => "replaced",
+            75..95 if self.lose_files(at) => "files lost",
+            95..98 if self.has_quorum(at) => {
+                self.has_backups = true;
+                "backup"
+            }
+            98.. => {
+                self.machines.fill_with(Machine::default);
+                self.cluster = ClusterReport::default();
+                self.needs_operator = self.has_backups && !self.flags.restores;
+                "all disks lost"
+            }
+            _ => return,
+        };
+        self.log.add(Time::ZERO, || format!("machine {at}: {what}"));
+    }
+
+    /// Removes a machine's member, if there is a quorum without it.
+    fn replace(&mut self, at: usize) -> bool {
+        let can_remove = |by: &usize| {
+            self.has_quorum(*by) && self.is_majority(|it| it != at && self.reaches_member(*by, it))
+        };
+        let Some(by) = (0..self.machines.len()).find(can_remove) else { return false };
+        let removed = self.cluster.members.extract_if(.., |it| it.name == at.to_string());
+        self.cluster.replaced.extend(removed.map(|member| member.id));
+        self.replicate(by);
+        true
+    }
+
+    /// Deletes the engine, the log or the whole disk. Few of these faults cost the quorum, and none
+    /// takes the last data.
+    fn lose_files(&mut self, at: usize) -> bool {
+        let has_witness =
+            (0..self.machines.len()).any(|it| it != at && self.machines[it].has_data());
+        let keeps_quorum = self.is_majority(|other| {
+            let Files { has_engine, note, data, .. } = &self.machines[other].files;
+            other != at && *has_engine && note.is_none() && data.is_some()
+        });
+        if !has_witness || !keeps_quorum && self.random.permille(900) {
+            return false;
+        }
+        self.needs_operator |= !keeps_quorum;
+        let machine = &mut self.machines[at];
+        machine.end();
+        match self.random.below(4) {
+            0 if machine.files.log.is_some() => machine.files.has_engine = false,
+            1 if machine.files.has_engine => machine.files.log = None,
+            _ => (machine.files, machine.has_former_data) = (Files::default(), false),
+        }
+        true
+    }
+
+    fn step(&mut self, at: usize) -> Result<(), Violation> {
+        let (machine, flags) = (&mut self.machines[at], self.flags);
+        let event = match machine.process.as_ref().map(|(_, effect)| effect.clone()) {
+            None => Event::Done,
+            Some(Effect::End { refusal, next }) => {
+                ensure!(next != Next::Retire, "machine {at} ends for good: {refusal:?}");
+                machine.end();
+                return Ok(());
+            }
+            Some(Effect::Run { .. }) => {
+                machine.runs = true;
+                Event::Running(self.view(at))
+            }
+            // In the worst case, no peer tells a starting member of its removal.
+            Some(Effect::AwaitJoining) => {
+                self.take_part(at);
+                Event::Observed(self.view(at))
+            }
+            Some(Effect::Serve) if self.listed(at).is_some() || !self.has_quorum(at) => {
+                self.take_part(at);
+                return Ok(());
+            }
+            Some(Effect::Leave | Effect::Serve) => {
+                ensure!(self.listed(at).is_none(), "machine {at} leaves, but is a member");
+                Event::Failed(Cause::Stopped(StopReason::Removed))
+            }
+            Some(effect) => self.carry_out(at, effect)?,
+        };
+        let process = self.machines[at].process.take();
+        let mut lifecycle = process.map_or_else(|| Lifecycle::new(flags), |(it, _)| it);
+        let effect = lifecycle.next(event);
+        self.log.add(Time::ZERO, || format!("machine {at}: {effect:?}"));
+        self.machines[at].process = Some((lifecycle, effect));
+        let has_run = self.listed(at).is_some_and(|it| !it.client_urls.is_empty());
+        let is_empty = self.machines[at].runs && self.machines[at].files.data.is_none();
+        ensure!(
+            !(has_run && is_empty) || self.needs_operator,
+            "machine {at} has lost its log, and runs the same member without a repair"
+        );
+        Ok(())
+    }
+
+    /// With a quorum, a member publishes its URLs and fills a vacancy.
+    fn take_part(&mut self, at: usize) {
+        if let Some(id) = self.listed(at).map(|own| own.id)
+            && self.has_quorum(at)
+        {
+            let has_vacancy = self.voters() < self.founders.max(3);
+            for own in self.cluster.members.iter_mut().filter(|member| member.id == id) {
+                own.client_urls.clone_from(&own.peer_urls);
+                own.is_learner &= !has_vacancy;
+            }
+            self.replicate(at);
+        }
+    }
+
+    fn view(&self, at: usize) -> Box<MemberView> {
+        let LogSummary { identity, last: applied, .. } = self.machines[at].files.summary();
+        let has_leader = self.listed(at).is_some() && self.has_quorum(at);
+        Box::new(MemberView {
+            identity,
+            members: Arc::default(),
+            applied,
+            is_open: false,
+            is_undecided: false,
+            has_users: false,
+            has_leader,
+            has_joined: has_leader,
+            unconnected: Vec::new(),
+            outdated_etcd: None,
+            journal_fault: None,
+        })
+    }
+
+    fn replicate(&mut self, from: usize) {
+        for at in 0..self.machines.len() {
+            if self.reaches_member(from, at) {
+                self.machines[at].files.data = Some(self.cluster.clone());
+            }
+        }
+    }
+
+    fn carry_out(&mut self, at: usize, effect: Effect) -> Result<Event, Violation> {
+        let files = &mut self.machines[at].files;
+        match effect {
+            Effect::Inspect => {
+                let (has_engine, has_log) = (files.has_engine, files.log.is_some());
+                let note = files.note.map(|note| (note, String::new()));
+                return Ok(Event::Inspected(Directory::Own(Contents {
+                    has_engine,
+                    has_log,
+                    note,
+                })));
+            }
+            Effect::Identify => return Ok(Event::Identified(files.summary().identity)),
+            Effect::Open => return Ok(Event::Opened(files.summary())),
+            Effect::OpenEngine => return Ok(Event::EngineOpened(files.last().index)),
+            Effect::Canvass(holding) => return Ok(Event::Canvassed(self.canvass(at, holding))),
+            Effect::Enlist(_) => return Ok(self.enlist(at)),
+            Effect::ListBackups => return Ok(Event::BackupsListed(self.has_backups)),
+            Effect::Probe(..) => return Ok(Event::Probed(Vec::new())),
+            Effect::Repair => return Ok(self.repair(at)),
+            Effect::Draw(founders) => {
+                ensure!(!self.has_backups, "machine {at} founds an empty cluster despite backups");
+                self.tally.note("fleet: founded");
+                return self.draw(at, founders).map(Event::Drawn);
+            }
+            Effect::Restore(founders) => {
+                ensure!(self.flags.restores, "machine {at} restores a backup without the flag");
+                self.tally.note("fleet: restored");
+                let log = Some(self.draw(at, founders)?.identity);
+                let data = Some(self.cluster.clone());
+                self.machines[at].files = Files { has_engine: true, log, note: None, data };
+            }
+            Effect::SetAside(why) => self.set_aside(at, why)?,
+            Effect::CreateEngine => files.has_engine = true,
+            Effect::CreateLog(identity) => files.log = Some(identity),
+            Effect::Found(_) => files.data = Some(self.cluster.clone()),
+            Effect::Note(note) => files.note = Some(note),
+            Effect::NoteEmptied(_) => files.note = Some(RepairNote::Outdated),
+            Effect::MakeDirectory | Effect::Pause(_) | Effect::ServePeers => {}
+            effect => unreachable!("no start with the autopilot has {effect:?}"),
+        }
+        Ok(Event::Done)
+    }
+
+    fn canvass(&mut self, at: usize, holding: Holding) -> Canvass {
+        let count = if at < self.founders || self.spares_know_founders { self.founders } else { 0 };
+        let founders: Vec<_> = (0..count).map(|founder| founder.to_string()).collect();
+        let machine = &mut self.machines[at];
+        machine.shown = Some(if holding == Holding::Nothing && !machine.has_former_data {
+            Presence::Empty { member: member_at(at), founders: founders.clone() }
+        } else {
+            Presence::Occupied("has data".into())
+        });
+        let answers = (0..self.machines.len()).map(|other| {
+            let presence = self.presence(other).filter(|_| self.reaches(at, other));
+            (other.to_string(), presence.ok_or_else(|| "timed out".into()))
+        });
+        Canvass { urls: vec![at.to_string()], founders, answers: answers.collect() }
+    }
+
+    fn presence(&self, at: usize) -> Option<Presence> {
+        let machine = &self.machines[at];
+        if !machine.runs {
+            return machine.shown.clone();
+        }
+        let has_quorum = self.listed(at).is_some() && self.has_quorum(at);
+        let known = if has_quorum { Some(&self.cluster) } else { machine.files.data.as_ref() };
+        let (cluster, known) = (machine.files.log?.cluster.0, known.cloned().unwrap_or_default());
+        Some(Presence::Running(ClusterReport { cluster, has_quorum, admits: true, ..known }))
+    }
+
+    fn draw(&mut self, at: usize, mut members: Vec<Member>) -> Result<Origin, Violation> {
+        let holder = self.machines.iter().position(Machine::has_data);
+        ensure!(holder.is_none(), "machine {at} founds a cluster, but {holder:?} has data");
+        self.machines[at].shown = Some(Presence::Occupied("founds the cluster".into()));
+        members.iter_mut().for_each(|member| member.id = self.random.next());
+        let (node, cluster) = (NodeId(members[at].id), self.random.next());
+        self.cluster =
+            ClusterReport { cluster, members: members.clone(), ..ClusterReport::default() };
+        Ok(Origin { identity: Identity { node, cluster: ClusterId(cluster) }, members })
+    }
+
+    fn enlist(&mut self, at: usize) -> Event {
+        if !self.has_quorum(at) {
+            return Event::Declined("a quorum".into());
+        }
+        self.cluster.members.push(Member {
+            id: self.random.next(),
+            is_learner: true,
+            ..member_at(at)
+        });
+        self.replicate(at);
+        Event::Done
+    }
+
+    fn repair(&mut self, at: usize) -> Event {
+        if !self.has_quorum(at) || self.listed(at).is_none() {
+            return Event::Failed(Cause::Other);
+        }
+        self.tally.note("fleet: repaired");
+        self.replicate(at);
+        let files = &mut self.machines[at].files;
+        (files.has_engine, files.note, files.data) = (true, None, Some(self.cluster.clone()));
+        Event::Done
+    }
+
+    fn set_aside(&mut self, at: usize, why: Aside) -> Result<(), Violation> {
+        let is_needed = match why {
+            Aside::Replaced => self.listed(at).is_some(),
+            Aside::Unused => self.machines[at].files.data.is_some(),
+        };
+        ensure!(!is_needed, "machine {at} sets the data of a member aside as {why:?}");
+        self.tally.note("fleet: set aside");
+        self.machines[at].files = Files::default();
+        self.machines[at].has_former_data |= why == Aside::Replaced;
+        Ok(())
+    }
+
+    /// The member whose log the machine has, unless that is removed.
+    fn listed(&self, at: usize) -> Option<&Member> {
+        let own = self.machines[at].files.log?.node;
+        self.cluster.members.iter().find(|member| member.id == own.0)
+    }
+
+    fn voters(&self) -> usize {
+        self.cluster.members.iter().filter(|member| !member.is_learner).count()
+    }
+
+    fn is_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
+        let votes = |at: &usize| counts(*at) && self.listed(*at).is_some_and(|it| !it.is_learner);
+        2 * (0..self.machines.len()).filter(votes).count() > self.voters()
+    }
+
+    /// Only a member with data can be elected.
+    fn has_quorum(&self, at: usize) -> bool {
+        let can_lead = |it| self.reaches_member(at, it) && self.machines[it].files.data.is_some();
+        self.is_majority(|it| self.reaches_member(at, it)) && (0..self.machines.len()).any(can_lead)
+    }
+
+    fn reaches_member(&self, from: usize, to: usize) -> bool {
+        self.reaches(from, to) && self.machines[to].runs && self.listed(to).is_some()
+    }
+
+    fn reaches(&self, from: usize, to: usize) -> bool {
+        self.machines[from].is_cut_off == self.machines[to].is_cut_off
+    }
+}
+
+impl Machine {
+    fn has_data(&self) -> bool {
+        self.files.data.is_some() || self.has_former_data
+    }
+
+    fn end(&mut self) {
+        (self.process, self.shown, self.runs) = (None, None, false);
+    }
+}
+
+impl Files {
+    /// A start only needs to know whether there is an entry of a leader.
+    fn last(&self) -> Position {
+        let stored = Position { term: Term(2), index: Index(9) };
+        self.data.as_ref().map_or_else(Position::default, |_| stored)
+    }
+
+    fn summary(&self) -> LogSummary {
+        let (identity, last) =
+            (self.log.expect("a start opens only a log that exists"), self.last());
+        let hard_state = HardState { term: last.term, commit: last.index, ..HardState::default() };
+        LogSummary { identity, start: Position::default(), last, hard_state }
+    }
+}
+
+/// The position of a machine is its name and its URL.
+fn member_at(at: usize) -> Member {
+    let (name, peer_urls) = (at.to_string(), vec![at.to_string()]);
+    Member { id: 0, peer_urls, is_learner: false, name, client_urls: Vec::new() }
+}

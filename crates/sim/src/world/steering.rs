@@ -1,0 +1,172 @@
+//! Gives members the autopilot, and checks the steps that their leaders take.
+
+use std::time::Duration;
+
+use lifecycle::changes::ChangeRules;
+use state::{MemberChange, Published};
+use units::{Index, NodeId};
+use upkeep::question::Question;
+use upkeep::{Event, Introduction, RequestError, SteeringConfig, Task, TaskId};
+
+use super::pending::TaskResult;
+use super::{MemberEvent, World};
+use crate::checks::{Violation, ensure};
+
+impl World {
+    /// Passes the flags of the autopilot to a member that has started.
+    pub(super) fn introduce(&mut self, id: NodeId) -> Result<(), Violation> {
+        let Some(autopilot) = self.parameters.autopilot else { return Ok(()) };
+        let mut introduction = Introduction::default();
+        let steering = introduction.steering.insert(SteeringConfig::default());
+        steering.replace_after = Some(autopilot.replace_after);
+        steering.priority = self.priority(id);
+        self.send_to_upkeep(id, Event::Introduced(introduction))
+    }
+
+    /// Proposes a removal under the conditions of `host`.
+    pub(super) fn remove(
+        &mut self,
+        id: NodeId,
+        task: TaskId,
+        member: NodeId,
+    ) -> Result<(), Violation> {
+        let Some(state) = self.published_at(id) else { return Ok(()) };
+        let (change, is_strict) =
+            (MemberChange::Remove { id: member }, self.parameters.starts.is_strict);
+        let rules = ChangeRules { is_strict, members_max: None, members_register: false };
+        let connected_for = |it| (it == id || self.is_connected(id, it)).then_some(Duration::MAX);
+        let leads = self.leader(&[id]).ok_or(RequestError::NotLeader);
+        if let Err(error) = leads.and(rules.check(&change, &state.members, connected_for)) {
+            self.finish_after(id, task, Duration::ZERO, Err(error.into()));
+            return Ok(());
+        }
+        self.wait_for_node((id, task), |ticket| node::Event::ProposeChange {
+            ticket,
+            change: change.to_conf_change(ticket.0),
+        })
+    }
+
+    /// Gives up the change of a member that has stopped leading, as `host` does.
+    pub(super) fn withdraw_change(&mut self, id: NodeId) {
+        let Some(tasks) = self.tasks.get(&id) else { return };
+        let open = tasks.tickets.iter().find(|(_, task)| Some(**task) == tasks.steering.change);
+        if let Some((&ticket, _)) = open {
+            self.soon(id, self.parameters.wake.clone(), MemberEvent::Timeout(ticket));
+        }
+    }
+
+    /// Records and checks a task that begins.
+    pub(super) fn check_steering(
+        &mut self,
+        id: NodeId,
+        task: TaskId,
+        what: &Task,
+    ) -> Result<(), Violation> {
+        let Some(state) = self.parameters.autopilot.and_then(|_| self.published_at(id)) else {
+            return Ok(());
+        };
+        let tasks = self.tasks.entry(id).or_default();
+        let record = &mut tasks.steering;
+        match *what {
+            Task::Ask { to, question: Question::Candidacy(()) } => {
+                record.version = state.registry().version as usize;
+                record.asked.insert(task, to);
+                record.silent_since.entry(to).or_insert(self.now);
+            }
+            Task::Ask { question: Question::Standing(()), .. } => {
+                record.chosen_at = Some(tasks.chosen_at)
+            }
+            Task::Promote(member) | Task::Remove(member) => {
+                let is_busy =
+                    record.change.replace(task).is_some_and(|it| tasks.open.contains(&it));
+                ensure!(!is_busy, "{id} begins {what:?} during another change");
+                self.decisions.insert((member, state.conf_state.voters.clone()));
+                if matches!(what, Task::Remove(_)) {
+                    self.check_removal(id, member, &state)?;
+                }
+            }
+            Task::Transfer(_) => self.note("autopilot: leadership moved"),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Records the result of a task, if that is a question of a round.
+    pub(super) fn record_answer(&mut self, id: NodeId, task: TaskId, result: &TaskResult) {
+        let record = &mut self.tasks.entry(id).or_default().steering;
+        let peer = record.asked.remove(&task).filter(|_| result.is_ok());
+        record.silent_since.extend(peer.map(|peer| (peer, self.now)));
+    }
+
+    /// Checks the new entries up to this one. A change that another one has overtaken could cost the
+    /// quorum, so each must meet the voters for which it was decided.
+    pub(super) fn check_voters(&mut self, last: Index) -> Result<(), Violation> {
+        if self.parameters.autopilot.is_none() {
+            return Ok(());
+        }
+        for index in self.configuration.0.0.max(self.parameters.members as u64)..last.0 {
+            let states =
+                [index, index + 1].map(|at| self.upkeep_checks.right_at(&self.checks, Index(at)));
+            let [before, after] = states.map(|state| state.conf_state.voters.clone());
+            for id in self.members.keys().filter(|id| before.contains(id) != after.contains(id)) {
+                ensure!(
+                    self.decisions.contains(&(*id, before.clone())),
+                    "the voters {before:?} become {after:?}, but that was decided for other voters"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// What the autopilot of a healed cluster has yet to do.
+    pub(crate) fn steering_left(&self, state: &Published) -> Option<&'static str> {
+        let voters = &state.conf_state.voters;
+        let Some(leader) = self.leader(voters) else { return Some("elect a leader") };
+        // A member that has led yields for a minute.
+        let claims = |id: &NodeId| {
+            self.priority(*id) > self.priority(leader)
+                && !self.tasks.get(id).is_some_and(|tasks| tasks.steering.has_led)
+        };
+        if state.members.current.keys().any(|id| self.members[id].lost) {
+            Some("remove a lost member")
+        } else if voters.len() != state.registry().voters as usize {
+            Some("reach the wanted number of voters")
+        } else if !state.registry().drained.is_empty() {
+            Some("move the leadership from a drained member")
+        } else {
+            voters.iter().any(claims).then_some("move the leadership to a preferred member")
+        }
+    }
+
+    fn check_removal(
+        &mut self,
+        id: NodeId,
+        member: NodeId,
+        state: &Published,
+    ) -> Result<(), Violation> {
+        ensure!(member != id, "{id} removes itself");
+        ensure!(state.registry().replaced.contains(&member.0), "{id} removes {member} for good");
+        let (record, voters) = (&self.tasks[&id].steering, &state.conf_state.voters);
+        // The operator may have changed the number during the round.
+        let mut wanted = self.checks.model.wanted_voters[record.version..].iter();
+        if voters.contains(&member) && wanted.any(|wanted| (1..voters.len()).contains(wanted)) {
+            self.note("autopilot: surplus voter");
+            return Ok(());
+        }
+        let silence = record.silent_since.get(&member).map(|since| self.now.since(*since));
+        let is_dead = silence >= self.parameters.autopilot.map(|it| it.replace_after);
+        ensure!(
+            is_dead || !self.parameters.has_true_clocks(),
+            "{id} removes {member} after a silence of only {silence:?}"
+        );
+        if voters.contains(&member) {
+            ensure!(!state.conf_state.learners.is_empty(), "{id} removes {member} without a spare");
+            self.note("autopilot: dead voter");
+        }
+        Ok(())
+    }
+
+    fn priority(&self, id: NodeId) -> i64 {
+        self.parameters.autopilot.map_or(0, |it| (id.0 % it.priorities).cast_signed())
+    }
+}
