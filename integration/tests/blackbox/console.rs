@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use integration::{Cluster, Etcdctl, PATIENCE, Process, Server, Tools, eventually};
 use serde_json::{Value, json};
 
+use crate::doctor::piloted::Machines;
 use crate::gateway::{connect, log_in};
 use crate::inspect::POD;
 
@@ -231,7 +232,7 @@ fn a_user_of_one_prefix_sees_only_that() {
     let (page, nothing) = (Page::at(&cluster.members[0].client_url), json!({}));
     assert_eq!(page.call("info", &nothing)["needs_login"], true);
     assert_eq!(page.with("Authorization", "old.1").call("info", &nothing)["needs_login"], true);
-    for name in ["tree", "usage", "survey", "snapshot", "top", "quotas"] {
+    for name in ["tree", "usage", "survey", "snapshot", "top", "quotas", "events"] {
         page.fails(name, &json!({"prefix": ""}), "user name is empty");
     }
 
@@ -246,7 +247,7 @@ fn a_user_of_one_prefix_sees_only_that() {
     let request = json!({"prefix": "", "within": readable});
     assert_eq!(ann.call("usage", &request)["total"]["keys"], 3);
     assert_eq!(ann.list(request), ["/b/"]);
-    for name in ["tree", "usage", "object", "snapshot", "top", "quotas", "v3/kv/put"] {
+    for name in ["tree", "usage", "object", "snapshot", "top", "quotas", "events", "v3/kv/put"] {
         ann.fails(name, &json!({"prefix": "", "key": encoded("e")}), "permission denied");
     }
     check_keys(&page.with("Authorization", &root));
@@ -365,4 +366,20 @@ fn etcdctl_shows_a_snapshot_that_the_console_has_downloaded() {
     assert!(info["mode"] == "snapshot" && info["writable"] == json!([]), "{info}");
     assert!(page.attempt("v3/kv/put", &put("a")).is_err());
     page.fails("survey", &json!({}), "needs a cluster");
+}
+
+#[test]
+fn etcdctl_needs_no_flags_on_a_machine_of_init() {
+    let machines = Machines::start(1, &[]);
+    let mut command = Command::new(Server::under_test().beside("etcdctl"));
+    command.arg("console").env("ETCDD_DIR", machines.directory(0));
+    let (_process, page) = Page::printed_by(Process::spawn(&mut command, None));
+    let info = page.call("info", &json!({}));
+    assert_eq!((&info["user"], &info["is_root"]), (&json!("root"), &json!(true)));
+    let events = page.call("events", &json!({})).to_string();
+    assert!(events.contains("(m0) became the leader"), "{events}");
+    eventually(PATIENCE, "the counters", || {
+        let survey = page.attempt("survey", &json!({}))?;
+        if survey["members"][0]["counters"].is_object() { Ok(()) } else { Err(survey) }
+    });
 }

@@ -5,6 +5,7 @@ mod data;
 mod healthy;
 mod journal;
 pub(crate) mod members;
+pub(crate) mod piloted;
 mod scaled;
 
 use std::process::Command;

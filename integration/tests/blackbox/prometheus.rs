@@ -80,6 +80,13 @@ fn alerts_have_values_and_report_lost_members() {
     expect(&LOST_MEMBERS);
 }
 
+#[test]
+fn the_packaged_alerts_report_old_and_missing_backups() {
+    let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/backup_alerts.yml");
+    let mut promtool = Command::new(Tools::installed().prometheus().join("promtool"));
+    integration::succeed(promtool.args(["test", "rules", cases]));
+}
+
 /// Checks a member's metrics with the tool that comes with Prometheus.
 fn check_format(cluster: &Cluster, client: &Client) {
     let (code, text) = client.page("metrics").expect("the member answers");

@@ -1,4 +1,4 @@
-//! The calls `top`, `quotas`, `move-leader` and `snapshot`.
+//! The calls `top`, `quotas`, `events`, `move-leader` and `snapshot`.
 
 use std::time::Duration;
 
@@ -117,6 +117,20 @@ pub(crate) async fn quotas(login: &Login) -> Result<Value, CallError> {
         })
     });
     Ok(json!({"quotas": quotas.collect::<Value>(), "users": users.collect::<Value>()}))
+}
+
+pub(crate) async fn events(login: &Login) -> Result<Value, CallError> {
+    refuse_file(login)?;
+    let list = login.client.events(Default::default()).await.map_err(|error| match error {
+        Error::Refused { code: Code::Unimplemented, .. } => {
+            Status::unimplemented("events need etcdd 0.1.3 or later").into()
+        }
+        error => CallError::from(error),
+    })?;
+    let events = list.events.iter().map(
+        |it| json!({"time_ms": it.time_ms, "kind": it.kind, "text": it.text, "reason": it.reason}),
+    );
+    Ok(json!({"events": events.collect::<Value>()}))
 }
 
 pub(crate) async fn move_leader(

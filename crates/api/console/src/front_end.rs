@@ -115,6 +115,7 @@ impl Console {
         let login = Login::new(&self.source, connection, token)?;
         let answer = match name {
             "doctor" => health::doctor(&login).await?,
+            "events" => cluster::events(&login).await?,
             "info" => info::info(&login, parse(&text)?).await?,
             "move-leader" => cluster::move_leader(&login, parse(&text)?).await?,
             "object" => keys::object(&login.client, parse(&text)?).await?,

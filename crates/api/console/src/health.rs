@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tools::doctor::{
-    self, Access, Counters, DoctorOptions, Finding, Histogram, Member, MemberState, examine,
+    self, Access, BackupSchedule, Counters, DoctorOptions, Finding, Histogram, Member, MemberState,
+    examine,
 };
 
 use crate::cluster::refuse_file;
@@ -19,7 +20,9 @@ const MS_PER_SECOND: f64 = 1e3;
 pub(crate) async fn survey(login: &Login) -> Result<Value, CallError> {
     let access = access(login)?.with_timeout(SURVEY_TIMEOUT);
     let survey = doctor::survey(&access).await?;
+    let backup = BackupSchedule::of(&survey);
     Ok(json!({
+        "backup": backup.map(|it| json!({"age_s": it.age_s, "is_overdue": it.is_overdue})),
         "cluster_id": survey.cluster_id,
         "answered_by": survey.answered_by,
         "leader": survey.leader,

@@ -19,6 +19,7 @@ mod metrics;
 mod options;
 mod report;
 mod rules;
+mod schedule;
 mod survey;
 
 pub use self::access::{Access, in_words};
@@ -26,6 +27,7 @@ pub use self::examine::examine;
 pub use self::metrics::{Counters, Histogram};
 pub use self::options::{Backups, DoctorOptions, ThresholdError, Thresholds};
 pub use self::report::{Check, Finding, Report, Severity, Unchecked};
+pub use self::schedule::BackupSchedule;
 pub use self::survey::{
     Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Quorum, Survey, survey,
 };

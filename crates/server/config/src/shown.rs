@@ -74,6 +74,11 @@ impl Config {
             ("pre-vote", self.pre_vote.to_string()),
             ("quota-backend-bytes", quota),
         ];
+        let autopilot = &self.cluster.autopilot;
+        settings.extend(autopilot.is_on.then(|| ("autopilot", "true".to_owned())));
+        if autopilot.machine_dir.is_some() {
+            settings.push(("certificate-life", go::format_duration(autopilot.certificate_life)));
+        }
         // Members with other kinds of consensus can be mixed.
         if let Some(journal) = &self.cluster.journal {
             settings.push(("consensus", "journal".to_owned()));

@@ -51,7 +51,7 @@ fn etcdctl_serves_the_pages_for_etcd() {
 #[test]
 fn etcdctl_serves_the_pages_for_a_snapshot() {
     let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
-    run("snapshot", &chromium, || Cluster::start_with(1, &FLAGS));
+    run("snapshot", &chromium, || with_backups(&FLAGS));
 }
 
 /// The program that `ETCDD_CHROMIUM` names, or else `chromium` in the search path.
@@ -60,6 +60,15 @@ fn chromium() -> Option<PathBuf> {
         let folders = env::var_os("PATH")?;
         env::split_paths(&folders).map(|folder| folder.join("chromium")).find(|path| path.is_file())
     })
+}
+
+fn with_backups(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, flags);
+    let target = cluster.path().join("backups");
+    std::fs::create_dir(&target).expect("the folder of the cluster is writable");
+    cluster.members[0].add_flag(format!("--backup-target={}", target.display()));
+    cluster.start_all();
+    cluster
 }
 
 /// Runs a suite that asks for no fault.

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { ENDPOINTS, etcdctl, paste } from "./cluster.mjs";
-import { button, click, eventually, see } from "./session.mjs";
+import { button, click, eventually, follow, see } from "./session.mjs";
 
 /** @import { Page } from "playwright-core" */
 /** @import { Tests } from "./session.mjs" */
@@ -68,6 +68,13 @@ export const upkeep = {
     const label = (await move.getAttribute("aria-label")) ?? "";
     await act(page, label, "Move leader");
     await see(page.getByRole("row", { name: label.replace("Make leader", "Remove") }), /^leader$/);
+
+    await follow(page, "Events");
+    const removal = page.getByRole("row", { name: "was removed" });
+    await see(removal, /request/);
+    await follow(page, "Elections");
+    await removal.waitFor({ state: "detached" });
+    await see(page, `(${label.replace("Make leader: ", "")}) became the leader`);
   },
 };
 

@@ -29,6 +29,7 @@ const ALL_VIEWS = [
   "Leases",
   "Locks and elections",
   "Members",
+  "Events",
   "Users and roles",
 ];
 
@@ -90,8 +91,10 @@ export const etcd = {
     await put({ "/etcd/a/1": "one", "/etcd/b": "two" });
     const page = await openLocal(session);
     await see(page, "3 of 3 voters up");
-    session.expect(/status of 501.*api\/(top|quotas)$/);
+    session.expect(/status of 501.*api\/(events|top|quotas)$/);
     assert.deepEqual(await tour(page), ALL_VIEWS);
+    await follow(page, "Events");
+    await see(page, "Not available: events need etcdd");
 
     await follow(page, "Keys");
     await seeRows(page, ["/etcd/", "/etcd/a/", "/etcd/b"]);
@@ -112,7 +115,9 @@ export const snapshot = {
   async "etcdctl shows a downloaded snapshot, and offers no change"(session) {
     await put({ "/file/a": "first", "/file/b": "" });
     await put({ "/file/a": "second" });
-    const member = await session.open("members");
+    const member = await session.open("cluster");
+    await see(member, /^last backup .* ago$/);
+    await follow(member, "Members");
     await member.getByRole("button", { name: "Download" }).click();
     const confirm = click(member.getByRole("dialog"), "Download");
     const [download] = await Promise.all([member.waitForEvent("download"), confirm]);

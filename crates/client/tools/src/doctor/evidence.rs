@@ -22,6 +22,8 @@ pub(super) struct Evidence {
     pub(super) open_for: Result<Option<String>, String>,
     /// What `upgrade finish` would enable. Empty if it would be refused.
     pub(super) waiting: Result<Vec<String>, String>,
+    /// The IDs of the drained members.
+    pub(super) drained: Result<Vec<u64>, String>,
     /// The largest first.
     pub(super) prefixes: Result<Vec<PrefixSize>, String>,
     /// The requests a second of each client, the busiest first. An empty name stands for the rest.
@@ -50,6 +52,8 @@ pub(super) struct Certificates {
     pub(super) place: String,
     /// `None` for a file of this client.
     pub(super) member: Option<MemberId>,
+    /// Whether this is the file of the authorities that this client trusts.
+    pub(super) is_trusted: bool,
     /// The common name of each one, and its last valid time in milliseconds since 1970.
     pub(super) expiries: Result<Vec<(String, i64)>, String>,
 }

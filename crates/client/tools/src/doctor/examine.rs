@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::{Client, Error, Get, Reason};
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{join, join_all, join4, join5};
 use go::format_size;
 use hyper::Uri;
 use serde_json::Value;
@@ -74,17 +74,18 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         (now, hashes, prefixes)
     };
     let clients = keyspace::clients(access, &before, interval);
-    let calls = join4(
+    let calls = join5(
         read(&voter, patience),
         has_auth(&before, patience),
         open_for(&before, patience),
         waiting(&before),
+        drained(&before, &voter),
     );
     let pages = join(flags(access, &before), certificates(access, &before));
     let (
         (now, hashes, prefixes),
         clients,
-        (read, has_auth, open_for, waiting),
+        (read, has_auth, open_for, waiting, drained),
         (flags, certificates),
     ) = Box::pin(join4(later, clients, calls, pages)).await;
     let evidence = Evidence {
@@ -96,6 +97,7 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         has_auth,
         open_for,
         waiting,
+        drained,
         prefixes,
         clients,
         certificates,
@@ -129,8 +131,8 @@ async fn without_members(access: &Access, error: &Error) -> Option<Report> {
 /// The voter or replica that is up and most likely to answer reads.
 fn voter(survey: &Survey) -> Option<(&Member, &Client)> {
     let voters = survey.up().filter(|(member, _)| member.serves());
-    let (member, _) =
-        voters.min_by_key(|(member, status)| (status.leader.is_none(), member.lag))?;
+    let (member, _) = voters
+        .min_by_key(|(member, status)| (status.leader.is_none(), member.diverts(), member.lag))?;
     Some((member, &member.contact.as_ref()?.client))
 }
 
@@ -222,6 +224,15 @@ async fn waiting(survey: &Survey) -> Result<Vec<String>, String> {
     Ok(if status.obstacles.is_empty() { status.waiting } else { Vec::new() })
 }
 
+/// The call waits for silent members, so it is only made if a member sends its clients away.
+async fn drained(survey: &Survey, client: &Client) -> Result<Vec<u64>, String> {
+    if survey.has_journal || !survey.quorum.exists || !survey.members.iter().any(Member::diverts) {
+        return Ok(Vec::new());
+    }
+    let status = client.autopilot_status(Default::default()).await;
+    Ok(status.map_err(|error| in_words(&error))?.registry.unwrap_or_default().drained)
+}
+
 async fn flags(access: &Access, survey: &Survey) -> BTreeMap<MemberId, Flags> {
     let asking: Vec<_> = survey.members.iter().map(|member| flags_of(access, member)).collect();
     join_all(asking).await.into_iter().flatten().collect()
@@ -279,12 +290,18 @@ async fn certificates(access: &Access, survey: &Survey) -> Vec<Certificates> {
     let own = settings.client.as_ref().or(settings.own.as_ref());
     for file in own.map(|pair| &pair.certificate).into_iter().chain(&settings.trusted) {
         let mut expiries = Expiry::of_file(file).map(in_ms).map_err(|error| error.to_string());
+        let is_trusted = settings.trusted.as_ref() == Some(file);
         // A file of authorities may keep old ones beside the current one.
-        if settings.trusted.as_ref() == Some(file) {
+        if is_trusted {
             let last = |all: Vec<(String, i64)>| all.into_iter().max_by_key(|(_, end_ms)| *end_ms);
             expiries = expiries.map(|all| Vec::from_iter(last(all)));
         }
-        all.push(Certificates { place: file.display().to_string(), member: None, expiries });
+        all.push(Certificates {
+            place: file.display().to_string(),
+            member: None,
+            is_trusted,
+            expiries,
+        });
     }
     all
 }
@@ -304,7 +321,7 @@ async fn presented(
     };
     let expiries = timeout(access.timeout, handshake).await;
     let expiries = expiries.unwrap_or_else(|_| Err("no answer within the timeout".to_owned()));
-    Certificates { place: url.to_owned(), member: Some(id), expiries }
+    Certificates { place: url.to_owned(), member: Some(id), is_trusted: false, expiries }
 }
 
 fn in_ms(expiries: Vec<Expiry>) -> Vec<(String, i64)> {

@@ -154,6 +154,8 @@ checks! {
     RequestsRefused "requests-refused",
     /// All members support more than the cluster uses.
     UpgradeUnfinished "upgrade-unfinished",
+    /// An operator has moved the clients and the leadership away from a member.
+    MemberDrained "member-drained",
 }
 
 impl Report {

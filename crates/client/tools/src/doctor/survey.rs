@@ -266,6 +266,11 @@ impl Survey {
         self.members.iter().filter_map(|member| Some((member, member.metrics.as_ref()?)))
     }
 
+    /// Whether metrics are known, and all of them show `--autopilot`.
+    pub(super) fn has_autopilot(&self) -> bool {
+        self.measured().map(|(_, page)| page.setting("autopilot").is_some()).min() == Some(true)
+    }
+
     pub(super) fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -284,6 +289,11 @@ impl Member {
     /// Whether it answers all calls, unlike an ordinary learner.
     pub(super) fn serves(&self) -> bool {
         (!self.is_learner || self.is_replica) && self.out_of_service().is_none()
+    }
+
+    /// Whether it sends clients to other members.
+    pub(super) fn diverts(&self) -> bool {
+        self.metrics.as_ref().and_then(|page| page.value("etcdd_diverting_clients")) > Some(0.0)
     }
 
     /// Its own words, if it is out of service.

@@ -41,6 +41,7 @@ export interface Calls {
   object: [ObjectRequest, KubernetesObject];
   top: [TopRequest, Top];
   quotas: [Record<string, never>, Quotas];
+  events: [Record<string, never>, { events: ClusterEvent[] }];
   survey: [Record<string, never>, Survey];
   doctor: [Record<string, never>, Report];
   "move-leader": [MoveLeaderRequest, Record<string, never>];
@@ -206,6 +207,17 @@ export interface Traffic {
   watchers: number;
 }
 
+// events
+
+/** In a list, the newest comes first. */
+export interface ClusterEvent {
+  time_ms: number;
+  kind: string;
+  text: string;
+  /** Empty if no member that answers knows it. */
+  reason: string;
+}
+
 // quotas
 
 /** This call needs `root`; etcd and files give code 12. `null` means no limit. */
@@ -239,6 +251,8 @@ export interface Survey {
   leader: string | null;
   /** Whether a journal orders the entries. Members then need no quorum, and join by themselves. */
   has_journal: boolean;
+  /** `null` if no member saves backups. The age is `null` before the first one. */
+  backup: { age_s: number | null; is_overdue: boolean } | null;
   members: Member[];
 }
 

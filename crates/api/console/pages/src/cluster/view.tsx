@@ -1,5 +1,6 @@
 import "./cluster.css";
 import { formatBytes, formatSeconds, formatShort, formatTime, Loaded, Panel } from "../ui";
+import { LastBackup } from "./backup";
 import { Findings } from "./findings";
 import { Availability, Picture } from "./picture";
 import { Plot } from "./plot";
@@ -19,10 +20,16 @@ export function ClusterView() {
   const ofSyncs = data?.members.some((member) => member.counters) && latencyOf(data) === "syncs";
   const unmeasured = data?.members.filter((member) => member.status && !member.counters) ?? [];
   const elections = samples.filter((sample) => sample.elected !== undefined);
+  const actions = (
+    <>
+      {data && !stale && <Availability survey={data} />}
+      <LastBackup />
+    </>
+  );
   return (
     <div class="stack">
       <div class="columns cluster-top">
-        <Panel title="Members" actions={data && !stale && <Availability survey={data} />}>
+        <Panel title="Members" actions={actions}>
           <Loaded load={survey}>{(survey) => survey && <Picture survey={survey} />}</Loaded>
         </Panel>
         <Findings />

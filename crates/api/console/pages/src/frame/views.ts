@@ -1,6 +1,7 @@
 import type { ComponentType } from "preact";
 import type { Info } from "../api/types";
 import { ClusterView } from "../cluster/view";
+import { EventsView } from "../events/view";
 import { KeysView } from "../keys/KeysView";
 import { MembersView } from "../members/view";
 import { UsageView } from "../usage/UsageView";
@@ -26,6 +27,14 @@ const VIEWS: View[] = [
     title: "Members",
     key: "m",
     component: MembersView,
+    needsCluster: true,
+    needsRoot: true,
+  },
+  {
+    name: "events",
+    title: "Events",
+    key: "e",
+    component: EventsView,
     needsCluster: true,
     needsRoot: true,
   },

@@ -8,7 +8,12 @@ use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::doctor::survey::{Member, MemberState, Quorum, Survey};
 
 const ADD: &str = "etcdctl member add NAME --learner --peer-urls=URL";
+const AUTOPILOT: &str = "etcdctl autopilot status";
 const HEALTH: &str = "etcdctl endpoint health --cluster";
+
+/// The autopilot would remove a voter that an operator adds beyond the wanted number.
+const RESIZE: &str = "add machines until the autopilot has its wanted voters; if it wants one or \
+                      an even number, run `etcdctl autopilot set --voters=NUMBER`";
 
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
     let has_journal = evidence.now.has_journal;
@@ -37,9 +42,17 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
             let topics = "syncs, round trips, elections, clock, disk, history and settings";
             report.skip(format!("{topics} of {label}"), why);
         }
-        if member.is_learner && !member.is_replica {
+        // With the autopilot, a learner that does not answer is a replica, too.
+        if member.is_learner && !member.is_replica && !evidence.now.has_autopilot() {
             learner(evidence, member, thresholds, report);
         }
+    }
+    match &evidence.drained {
+        Ok(ids) => {
+            let members = evidence.now.up().filter(|(member, _)| ids.contains(&member.id.0));
+            report.findings.extend(members.map(|(member, _)| drained(member)));
+        }
+        Err(why) => report.skip("drained members", why),
     }
 }
 
@@ -85,6 +98,8 @@ fn quorum(evidence: &Evidence, report: &mut Report) {
         report.findings.push(if available < voters {
             let advice = "stop no voter until the others are back or replaced";
             finding.mend(advice, HEALTH)
+        } else if now.has_autopilot() {
+            finding.mend(RESIZE, AUTOPILOT)
         } else {
             finding.mend("add and promote members until there are three voters", ADD)
         });
@@ -101,6 +116,7 @@ fn even_voters(now: &Survey) -> Option<Finding> {
         Finding::new(Check::EvenVoters, Severity::Warning, "the number of voters is even");
     let finding = finding.because([evidence]);
     Some(match now.members.iter().find(|member| is_promotable(member)) {
+        _ if now.has_autopilot() => finding.mend(RESIZE, AUTOPILOT),
         Some(learner) => finding.mend("promote a learner, or remove a voter", promote(learner)),
         None => finding.mend("add and promote a member, or remove a voter", ADD),
     })
@@ -120,8 +136,13 @@ fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
     let mut advice = "restart it, or add its address to --endpoints".to_owned();
     // A removal needs a quorum, and a member that its peers reach may be part of that quorum.
     if now.quorum.exists && connected.is_none() {
-        advice +=
-            &format!("; only if it is lost for good, run `{}` and add another", remove(member));
+        // A removal by an operator would keep the machine from returning.
+        advice += &match now.has_autopilot() {
+            true => format!("; if it is lost for good, `{AUTOPILOT}` shows how it is replaced"),
+            false => {
+                format!("; only if it is lost for good, run `{}` and add another", remove(member))
+            }
+        };
     }
     let connected = connected.map(|(peer, _)| {
         format!(
@@ -145,10 +166,22 @@ fn unstarted(evidence: &Evidence, member: &Member) -> Finding {
     let summary = format!("{} was added, but has never started", member.label());
     let vote = if member.is_learner { "it is a learner" } else { "it counts as a voter" };
     let advice = format!("start it; only if it is not wanted, run `{}`", remove(member));
+    let command = match evidence.now.has_autopilot() {
+        true => AUTOPILOT.to_owned(),
+        false => restart(&evidence.now, "--initial-cluster-state=existing"),
+    };
     Finding::new(Check::MemberUnstarted, severity, summary)
         .of([member])
         .because([format!("its peer URLs are {}, and {vote}", member.peer_urls.join(","))])
-        .mend(advice, restart(&evidence.now, "--initial-cluster-state=existing"))
+        .mend(advice, command)
+}
+
+fn drained(member: &Member) -> Finding {
+    let advice = "restart it as planned, or let it serve again";
+    Finding::new(Check::MemberDrained, Severity::Info, format!("{} is drained", member.label()))
+        .of([member])
+        .because(["it sends clients to other members, and hands the leadership over".to_owned()])
+        .mend(advice, format!("etcdctl member drain --undo {}", member.id))
 }
 
 fn out_of_service(member: &Member) -> Option<Finding> {

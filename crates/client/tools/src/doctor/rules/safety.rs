@@ -1,15 +1,18 @@
 //! Certificates, authentication, backups and migrations.
 
 use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
 
-use go::parse_bool;
+use go::{parse_bool, parse_duration};
 use hyper::Uri;
 
-use super::words::{restart, shell_word, span};
+use super::words::{counted, restart, shell_word, span};
 use crate::doctor::access::unix_ms;
 use crate::doctor::evidence::{Certificates, Evidence};
 use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
 use crate::doctor::report::{Check, Finding, Report, Severity};
+use crate::doctor::schedule::BackupSchedule;
 use crate::doctor::survey::{Member, Survey};
 use crate::inspect::escape;
 
@@ -24,6 +27,9 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
         Err(why) => report.skip("authentication", why),
     }
     report.findings.extend(peers_without_tls(now));
+    if let Some(schedule) = BackupSchedule::of(now) {
+        scheduled_backup(schedule, report);
+    }
     if let Some(backups) = &options.backups {
         backup(now, backups, &options.thresholds, report);
     }
@@ -53,14 +59,19 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
 }
 
 fn expiry(now: &Survey, certificates: &Certificates, thresholds: &Thresholds, report: &mut Report) {
-    let Certificates { place, member, expiries } = certificates;
+    let Certificates { place, member, is_trusted, expiries } = certificates;
     let expiries = match expiries {
         Ok(expiries) => expiries,
         Err(why) => return report.skip(format!("the certificate of {place}"), why),
     };
     let Some((name, end_ms)) = expiries.iter().min_by_key(|(_, end_ms)| *end_ms) else { return };
     let left_s = (end_ms - now.time_ms) as f64 / 1e3;
-    if left_s >= thresholds.certificate_life.as_secs_f64() {
+    let life = issued_life(now, certificates).filter(|_| !is_trusted);
+    let is_of_machine =
+        member.is_some() || name == "root" && Path::new(place).ends_with("root.pem");
+    // A machine renews its certificates when half of their life is left.
+    let overdue = life.filter(|_| is_of_machine).map_or(Duration::MAX, |life| life / 3);
+    if left_s >= thresholds.certificate_life.min(overdue).as_secs_f64() {
         return;
     }
     let (severity, when) = if left_s < 0.0 {
@@ -79,7 +90,23 @@ fn expiry(now: &Survey, certificates: &Certificates, thresholds: &Thresholds, re
     let advice = "have a new one issued, and replace the files; new connections use it at once";
     let command = "openssl x509 -req -in REQUEST -CA CA -CAkey CA_KEY -copy_extensions copy \
                    -days 365 -out CERTIFICATE";
-    report.findings.push(finding.mend(advice, command));
+    report.findings.push(match life {
+        Some(_) if is_of_machine => finding.mend(
+            "its member should have renewed it; check that the member runs, and read its log",
+            "etcdctl autopilot status",
+        ),
+        Some(_) => {
+            let user = shell_word(&escape(name.as_bytes()));
+            finding.mend(advice, format!("etcdctl cert issue --dir=DIRECTORY {user}"))
+        }
+        None => finding.mend(advice, command),
+    });
+}
+
+/// The life of the certificates of machines, if the cluster issues them itself.
+fn issued_life(now: &Survey, certificates: &Certificates) -> Option<Duration> {
+    let pages = now.measured().filter(|(it, _)| certificates.member.is_none_or(|id| id == it.id));
+    pages.filter_map(|(_, page)| parse_duration(page.setting("certificate-life")?).ok()).min()
 }
 
 /// Kubernetes protects etcd with client certificates alone.
@@ -138,6 +165,27 @@ fn is_loopback(url: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
+fn scheduled_backup(schedule: BackupSchedule, report: &mut Report) {
+    let state = match schedule.age_s {
+        Some(age_s) => format!("the newest scheduled backup is {} old", span(age_s)),
+        None => "no member has seen a scheduled backup yet".to_owned(),
+    };
+    let state = format!("{state}; the interval is {}", span(schedule.interval_s));
+    let finding = match schedule.age_s {
+        _ if !schedule.is_overdue => return report.facts.push(state),
+        Some(_) => Finding::new(Check::BackupOld, Severity::Warning, "the scheduled backup is old"),
+        None => {
+            Finding::new(Check::BackupMissing, Severity::Critical, "there is no scheduled backup")
+        }
+    };
+    let failures = format!("the members report {}", counted(schedule.failures, "failed attempt"));
+    let advice = "check that each voter has --backup-target, and can write there; the events have \
+                  the errors";
+    report
+        .findings
+        .push(finding.because([state, failures]).mend(advice, "etcdctl autopilot events"));
+}
+
 fn backup(now: &Survey, backups: &Backups, thresholds: &Thresholds, report: &mut Report) {
     let target = escape(backups.target.as_bytes());
     let finding = match &backups.newest {
@@ -161,6 +209,12 @@ fn backup(now: &Survey, backups: &Backups, thresholds: &Thresholds, report: &mut
             Finding::new(Check::BackupOld, Severity::Warning, "the backup is old").because([age])
         }
     };
+    if BackupSchedule::of(now).is_some() {
+        // A backup by hand could put plain data into a target for encrypted backups.
+        let advice =
+            "compare this target with --backup-target of the members, and read their events";
+        return report.findings.push(finding.mend(advice, "etcdctl autopilot events"));
+    }
     let command = format!("etcdctl backup save {}", shell_word(&target));
     report.findings.push(finding.mend("save a backup, and repeat that with a timer", command));
 }

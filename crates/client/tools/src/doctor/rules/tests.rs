@@ -57,6 +57,7 @@ fn cluster(change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
         has_auth: Ok(true),
         open_for: Ok(None),
         waiting: Ok(Vec::new()),
+        drained: Ok(Vec::new()),
         prefixes: Ok(Vec::new()),
         clients: Ok(Vec::new()),
         certificates: Vec::new(),
@@ -436,7 +437,8 @@ fn a_certificate_is_critical_when_it_has_expired() {
         let expiries =
             Ok(vec![("ca".to_owned(), 2 * NOW_MS), (String::new(), NOW_MS + days * DAY_MS)]);
         let place = "https://m1:2379".to_owned();
-        let certificates = vec![Certificates { place, member: Some(MemberId(1)), expiries }];
+        let certificates =
+            vec![Certificates { is_trusted: false, place, member: Some(MemberId(1)), expiries }];
         judged(Evidence { certificates, ..healthy() }).findings.first().map(|one| one.severity)
     };
     assert_eq!(

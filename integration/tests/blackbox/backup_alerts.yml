@@ -1,0 +1,26 @@
+# Cases for `promtool test rules`. Each job is a cluster. Its member b has just started.
+rule_files: [../../../packaging/helm/etcdd/files/alerts.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'etcdd_backup_age_seconds{job="good",instance="a"}', values: 200+0x40 }
+      - { series: 'etcdd_backup_exists{job="good",instance="a"}', values: 1+0x40 }
+      - { series: 'etcdd_backup_interval_seconds{job="good",instance="a"}', values: 300+0x40 }
+      - { series: 'etcdd_backup_age_seconds{job="good",instance="b"}', values: 5+0x40 }
+      - { series: 'etcdd_backup_exists{job="good",instance="b"}', values: 0+0x40 }
+      - { series: 'etcdd_backup_interval_seconds{job="good",instance="b"}', values: 300+0x40 }
+      - { series: 'etcdd_backup_age_seconds{job="old",instance="a"}', values: 0+60x40 }
+      - { series: 'etcdd_backup_exists{job="old",instance="a"}', values: 1+0x40 }
+      - { series: 'etcdd_backup_interval_seconds{job="old",instance="a"}', values: 300+0x40 }
+      - { series: 'etcdd_backup_age_seconds{job="old",instance="b"}', values: 5+0x40 }
+      - { series: 'etcdd_backup_exists{job="old",instance="b"}', values: 0+0x40 }
+      - { series: 'etcdd_backup_interval_seconds{job="old",instance="b"}', values: 300+0x40 }
+      - { series: 'etcdd_backup_age_seconds{job="none",instance="a"}', values: 0+60x40 }
+      - { series: 'etcdd_backup_exists{job="none",instance="a"}', values: 0+0x40 }
+      - { series: 'etcdd_backup_interval_seconds{job="none",instance="a"}', values: 300+0x40 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="etcddBackupOld",job="old"}', value: 1 }
+          - { labels: '{alertname="etcddBackupMissing",job="none"}', value: 1 }

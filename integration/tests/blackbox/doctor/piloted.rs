@@ -1,0 +1,118 @@
+//! Clusters that look after themselves.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::Command;
+
+use integration::{Cluster, Etcdctl, PATIENCE, Process, Server, eventually, free_address};
+use tempfile::TempDir;
+
+use super::Report;
+
+/// These findings depend on the machine that runs the test.
+const IGNORE: &str =
+    "--ignore=slow-syncs,slow-round-trips,leader-changes,disk-filling,quota-filling";
+
+/// A cluster of `etcdd init` and `etcdd join`.
+pub(crate) struct Machines {
+    processes: Vec<Process>,
+    endpoints: Vec<String>,
+    folder: TempDir,
+}
+
+impl Machines {
+    /// Starts one machine after the other. The flags are those of all members.
+    pub(crate) fn start(count: usize, flags: &[&str]) -> Self {
+        let (server, folder) = (Server::under_test(), TempDir::new().expect("a folder is made"));
+        let mut this = Self { processes: Vec::new(), endpoints: Vec::new(), folder };
+        for position in 0..count {
+            let address = eventually(PATIENCE, "two adjacent ports", || {
+                let free = || free_address().parse::<SocketAddr>().expect("it is an address");
+                let (clients, peers) = (free(), free());
+                if clients.port() + 1 == peers.port() { Ok(clients) } else { Err(peers) }
+            });
+            let mut command = Command::new(server.beside("etcdd"));
+            command.current_dir(&this.folder).arg(if position == 0 { "init" } else { "join" });
+            command.args([format!("--name=m{position}"), format!("--dir=m{position}")]);
+            command.args([
+                format!("--address={}", address.ip()),
+                format!("--port={}", address.port()),
+            ]);
+            let process =
+                Process::spawn(command.args(["--token-file=token", "--"]).args(flags), None);
+            process.wait_for_line(server.ready_line(), PATIENCE).expect("the member starts");
+            this.processes.push(process);
+            this.endpoints.push(format!("https://{address}"));
+        }
+        this
+    }
+
+    pub(crate) fn directory(&self, position: usize) -> PathBuf {
+        self.folder.path().join(format!("m{position}"))
+    }
+
+    /// `etcdctl` with these files of the first machine.
+    fn etcdctl(&self, certificate: &str, key: &str) -> Etcdctl {
+        let files = [("cacert", "ca.crt"), ("cert", certificate), ("key", key)];
+        let flag = |(flag, file)| format!("--{flag}={}", self.directory(0).join(file).display());
+        let path = Server::under_test().beside("etcdctl");
+        Etcdctl { path, endpoints: self.endpoints[..1].to_vec(), flags: files.map(flag).into() }
+    }
+}
+
+#[test]
+fn the_advice_for_a_cluster_of_init_agrees_with_its_autopilot() {
+    let mut machines = Machines::start(4, &["--certificate-life=1h"]);
+    let ctl = machines.etcdctl("root.pem", "root.pem");
+    let report = eventually(PATIENCE, "all checks without a finding", || {
+        let report = Report::of(&ctl, &[IGNORE])?;
+        let is_clean = report.findings().is_empty() && report.0["unchecked"][0].is_null();
+        if is_clean { Ok(report) } else { Err(report.0.to_string()) }
+    });
+
+    // The certificate of a user is not renewed.
+    let directory = format!("--dir={}", machines.directory(0).display());
+    ctl.run(&["cert", "issue", "app", "--role=root", "--life=1h", &directory]);
+    let app = machines.etcdctl("client-app.crt", "client-app.key");
+    let expiring = Report::wait_for(&app, &[], &["certificate-expiry"]);
+    let filled = [("--dir=DIRECTORY", directory.as_str())];
+    super::paste(&expiring.command("certificate-expiry", "cert issue", &filled));
+
+    eventually(PATIENCE, "a drain", || ctl.attempt(&["member", "drain", "m0"]));
+    let patterns = ["member-drained m0", "!member-down", "!certificate-expiry"];
+    Report::wait_for(&app, &[], &patterns).follow("member-drained", "--undo");
+
+    let replica = (0..4).find(|at| report.0["survey"]["members"][at]["isReplica"] == true);
+    machines.processes[replica.expect("one member is a replica")].kill();
+    ctl.run(&["autopilot", "set", "--voters=2"]);
+    let patterns = ["member-down", "even-voters", "!learner-for-long", "!member-drained"];
+    let report = Report::wait_for(&ctl, &["--threshold=learner-age=1ms"], &patterns);
+    for id in ["member-down", "even-voters", "no-fault-tolerance"] {
+        assert!(!report.commands(id).concat().contains(" member "), "{:#}", report.finding(id));
+    }
+    super::paste(&report.command("even-voters", "autopilot set", &[("NUMBER", "3")]));
+    Report::wait_for(&ctl, &[], &["!even-voters"]);
+}
+
+#[test]
+fn scheduled_backups_are_checked_without_a_flag() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &["--backup-interval=1s"]);
+    let (ctl, target) = (cluster.own_etcdctl(), cluster.path().join("backups"));
+    cluster.members[0].add_flag(format!("--backup-target={}", target.display()));
+    cluster.start_all();
+    let events =
+        Report::wait_for(&ctl, &[], &["backup-missing"]).follow("backup-missing", "events");
+    assert!(events.contains("failed to"), "{events}");
+
+    fs::create_dir(&target).expect("the folder of the cluster is writable");
+    let flag = format!("--backup={}", target.display());
+    let report = Report::wait_for(&ctl, &[&flag], &["!backup-missing", "!backup-old"]);
+    assert!(report.0["facts"].to_string().contains("the newest scheduled backup is"), "{report:?}");
+
+    // A backup that has just begun could make the directory again.
+    eventually(PATIENCE, "a file in place of the target", || {
+        fs::remove_dir_all(&target).and_then(|()| fs::write(&target, ""))
+    });
+    Report::wait_for(&ctl, &[], &["backup-old"]).check_mentions("backup-old", "seconds old");
+}

@@ -1,0 +1,23 @@
+# Rules for Prometheus, in addition to those of etcd's mixin. Each cluster needs a job of its own.
+groups:
+  - name: etcdd
+    rules:
+      # The lowest age counts, because followers learn of a backup later than the leader. A member
+      # that has seen no backup shows the time since its start, and is left out.
+      - alert: etcddBackupOld
+        expr: |
+          min by (namespace, job) (etcdd_backup_age_seconds unless etcdd_backup_exists == 0)
+          > 2 * max by (namespace, job) (etcdd_backup_interval_seconds)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The newest backup is older than two intervals.
+          description: "`etcdctl autopilot events` shows why backups fail."
+
+      - alert: etcddBackupMissing
+        expr: max by (namespace, job) (etcdd_backup_exists) == 0
+        for: 30m
+        labels: { severity: critical }
+        annotations:
+          summary: No member finds a backup of this cluster in its target.
+          description: "`etcdctl autopilot events` shows why backups fail."
