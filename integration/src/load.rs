@@ -9,7 +9,7 @@ use std::time::Duration;
 use harness::{PATIENCE, eventually, until};
 use parking_lot::Mutex;
 
-use crate::client::{Client, Consistency};
+use crate::client::{Client, Consistency, Dialer};
 
 /// A writer switches to another member before the server would report a timeout.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,6 +37,16 @@ pub struct Ledger {
 impl Load {
     /// Starts a number of writers. All keys have this prefix, and each writer has its own keys.
     pub fn start(prefix: &str, endpoints: Vec<String>, writers: usize) -> Self {
+        Self::start_over(&Dialer::default(), prefix, endpoints, writers)
+    }
+
+    /// As [`Load::start`], with connections of this dialer.
+    pub fn start_over(
+        dialer: &Dialer,
+        prefix: &str,
+        endpoints: Vec<String>,
+        writers: usize,
+    ) -> Self {
         let endpoints = Arc::new(Mutex::new(endpoints));
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
@@ -46,7 +56,10 @@ impl Load {
                 let endpoints = Arc::clone(&endpoints);
                 let stop = Arc::clone(&stop);
                 let acknowledged = Arc::clone(&acknowledged);
-                thread::spawn(move || write(writer, &keys, &endpoints, &stop, &acknowledged))
+                let dialer = dialer.clone();
+                thread::spawn(move || {
+                    write(writer, &keys, (&dialer, &endpoints), &stop, &acknowledged)
+                })
             })
             .collect();
         Self { prefix: prefix.to_owned(), endpoints, stop, acknowledged, writers }
@@ -96,13 +109,14 @@ impl Drop for Load {
 fn write(
     writer: usize,
     keys: &str,
-    endpoints: &Mutex<Vec<String>>,
+    (dialer, endpoints): (&Dialer, &Mutex<Vec<String>>),
     stop: &AtomicBool,
     acknowledged: &AtomicU64,
 ) -> Ledger {
     let members = || endpoints.lock().clone();
     let mut known = members();
-    let mut client = Client::with_timeout(known.clone(), WRITE_TIMEOUT);
+    let client_of = |urls| Client::with_timeout(urls, WRITE_TIMEOUT).with_dialer(dialer.clone());
+    let mut client = client_of(known.clone());
     (0..writer).for_each(|_| client.turn());
     let mut ledger = Ledger::default();
     for sequence in 0_u64.. {
@@ -121,7 +135,7 @@ fn write(
                 thread::sleep(Duration::from_millis(10));
                 let now = members();
                 if now != known {
-                    client = Client::with_timeout(now.clone(), WRITE_TIMEOUT);
+                    client = client_of(now.clone());
                     known = now;
                 }
             }

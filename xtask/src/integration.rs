@@ -44,6 +44,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     match &names[..] {
         // These are the programs of `cargo xtask test`, so nothing is compiled again after it.
         ["--quick"] => containers(Parts::InRust, &QUICK),
+        ["autopilot"] => containers(Parts::InRust, &["autopilot::"]),
         [DOCKERFILE] => containers(Parts::InRust, &[DOCKERFILE]),
         ["amd64" | "arm64", ..] => platforms(arguments),
         ["failover"] => failover(),

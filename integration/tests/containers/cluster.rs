@@ -187,7 +187,7 @@ impl Drop for Cluster {
 }
 
 /// A free port of this machine.
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
     listener.local_addr().expect("a bound socket has an address").port()
 }

@@ -5,9 +5,11 @@
 //! These tests need a Docker engine with the image of etcdd, and fail without it. Run them with
 //! `cargo xtask integration`, which provides both.
 
+mod autopilot;
 mod cluster;
 mod compose;
 mod docker;
 mod dockerfile;
 mod faults;
+mod machines;
 mod packages;

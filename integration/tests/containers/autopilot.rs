@@ -1,0 +1,275 @@
+//! Clusters that look after themselves. These tests take minutes, because certificates expire in
+//! them. Run them with `cargo xtask integration autopilot`.
+
+use std::fs;
+
+use integration::{
+    Client, Consistency, Dialer, Etcdctl, Ledger, Load, PATIENCE, Server, eventually,
+};
+use serde_json::Value;
+use tls::{Connector, Pair, Settings};
+
+use crate::docker::etcdctl;
+use crate::machines::Machines;
+
+/// The flags of the members. Machines that join get them from the cluster.
+const FLAGS: &str = "-- --certificate-life=2m --autopilot-replace-after=20s \
+    --backup-target=/shared/backups --backup-interval=2s \
+    --backup-encrypt-to=age1wh7xd795rm55snrqr09xmmt27g8ez6h7elmq82uwmmrkepangesqrrdp9m";
+
+/// The key of these backups, and another one. Both were made for this test.
+const KEY: &str = "AGE-SECRET-KEY-1KL7J3EUJLTHCQYYDGHUDQLJKYKFTQ204GAACHAZXQK2WKLY8MVLSW5TJ4A";
+const WRONG_KEY: &str =
+    "AGE-SECRET-KEY-1FS2MUUCJ0QLG99CXMA0D3APH2CGU4TNTQYV5LMQ6JU8HDQS9YS2Q9PVEJR";
+
+const TOKEN: &str = "--token-file=/shared/token";
+
+/// The voters at first, and after the loss of the first machine.
+const FIRST: [&str; 3] = ["m1", "m2", "m3"];
+const LATER: [&str; 3] = ["m2", "m3", "m4"];
+
+/// The number of writes that must be acknowledged after each step.
+const WRITES: u64 = 100;
+
+#[test]
+fn a_cluster_of_three_commands_keeps_all_writes_through_its_whole_life() {
+    let machines = &mut Machines::new("life");
+    machines.run("m1", &setup("init", "m1", &format!("{TOKEN} {FLAGS}")));
+    join(machines, &FIRST[1..]);
+    machines.etcdctl("m3", "cert issue app --role=root --dir=/shared");
+    wait_for_members(machines, &FIRST, &[]);
+    let load = Load::start_over(&dialer(machines), "load", machines.urls("https", &FIRST), 1);
+    let settle = |machines: &Machines, voters: &[&str], what: &str| {
+        wait_for_members(machines, voters, &[]);
+        load.wait_for_more(WRITES);
+        println!("{what}; {} writes acknowledged", load.acknowledged());
+    };
+    refuse_strangers(machines);
+    settle(machines, &FIRST, "strangers are refused");
+
+    machines.kill("m2");
+    machines.wipe("m2/data");
+    join(machines, &["m2"]);
+    settle(machines, &FIRST, "m2 is back after a lost disk");
+
+    join(machines, &["m4"]);
+    wait_for_members(machines, &FIRST, &["m4"]);
+    load.redirect(machines.urls("https", &LATER));
+    machines.kill("m1");
+    settle(machines, &LATER, "m4 has replaced m1");
+
+    for order in [["m4", "m3", "m2"], ["m3", "m2", "m4"], ["m2", "m4", "m3"]] {
+        LATER.iter().for_each(|name| machines.kill(name));
+        join(machines, &order);
+        settle(machines, &LATER, &format!("restarted as {order:?}"));
+    }
+    for name in LATER {
+        let root = machines.path(&format!("{name}/machine/root.pem"));
+        fs::copy(root, machines.path(&format!("{name}-old.pem"))).expect("the file exists");
+    }
+
+    share(machines, "token", &machines.etcdctl("m4", "token create"));
+    machines.etcdctl("m2", "autopilot set --voters=5");
+    join(machines, &["m5", "m6"]);
+    settle(machines, &["m2", "m3", "m4", "m5", "m6"], "grown to five");
+    machines.etcdctl("m2", "autopilot set --voters=3 --members=m2,m3,m4");
+    settle(machines, &LATER, "shrunk to three");
+    ["m5", "m6"].iter().for_each(|name| machines.kill(name));
+
+    for name in LATER {
+        let old = format!("{name}-old.pem");
+        let old = own(with_files(machines, &[name], [&old, &old]));
+        eventually(3 * PATIENCE, "the end of a certificate", || {
+            load.wait_for_more(WRITES);
+            is_refused(&old, "expired")
+        });
+        machines.etcdctl(name, "doctor --ignore=leader-changes,slow-syncs,slow-round-trips");
+    }
+    settle(machines, &LATER, "running members have renewed their certificates");
+
+    let ledger = load.finish();
+    let revision = check_writes(machines, &ledger);
+    eventually(PATIENCE, "a backup of the last write", || {
+        let events = machines.etcdctl("m2", "autopilot events");
+        if events.contains(&format!("up to revision {revision} ")) { Ok(()) } else { Err(events) }
+    });
+    lose_all_disks_and_restore(machines);
+    check_writes(machines, &ledger);
+    let written = as_user(machines, &LATER, "app").json(&["put", "restored", "1"]);
+    assert!(written["header"]["revision"].as_i64() > Some(revision + 1_000_000_000), "{written}");
+    println!("the restored cluster has all {} acknowledged writes", ledger.len());
+}
+
+#[test]
+fn two_emptied_members_and_a_spare_found_nothing_without_the_third() {
+    let machines = &mut Machines::new("emptied");
+    let start = |machines: &mut Machines, name: &str| {
+        let command = format!(
+            "etcd --name={name} --data-dir=/disk/data --autopilot \
+             --autopilot-founders=http://m1:2380,http://m2:2380,http://m3:2380 \
+             --listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://{name}:2379 \
+             --listen-peer-urls=http://0.0.0.0:2380 \
+             --initial-advertise-peer-urls=http://{name}:2380"
+        );
+        machines.run(name, &command);
+    };
+    FIRST.iter().for_each(|name| start(machines, name));
+    // The member that acknowledges a write has stored it.
+    let load = Load::start("load", machines.urls("http", &["m3"]), 1);
+    load.wait_for_more(WRITES);
+    etcdctl(machines.urls("http", &FIRST)).check_same_data_so_far();
+    machines.cut_off("m3");
+    for name in ["m1", "m2"] {
+        machines.kill(name);
+        machines.wipe(name);
+    }
+    let empty = ["m4", "m2", "m1"];
+    empty.iter().for_each(|name| start(machines, name));
+    // A new cluster would acknowledge writes that m3 lacks.
+    load.redirect(machines.urls("http", &empty));
+    let wait_for_all = |third: &str| {
+        for name in empty {
+            machines.wait_for_log(name, &["m1:2380 is empty", "m2:2380 is empty", third]);
+        }
+    };
+    wait_for_all("m3:2380 does not answer");
+    machines.reconnect("m3");
+    wait_for_all("without a quorum");
+    let mut third = Client::new(machines.urls("http", &["m3"]));
+    load.finish().check_alone("load", &mut third, Consistency::Serializable);
+}
+
+fn refuse_strangers(machines: &mut Machines) {
+    machines.run("other", &setup("init", "other", ""));
+    let [valid, revoked, expired] = ["1h", "1h", "1s"]
+        .map(|life| machines.etcdctl("m1", &format!("token create --life={life}")));
+    machines.etcdctl("m1", &format!("token revoke {revoked}"));
+    machines.etcdctl("m1", "cert issue brief --role=root --dir=/shared --life=1s");
+    machines.etcdctl("m1", "cert issue former --role=root --dir=/shared");
+    as_user(machines, &FIRST, "former").run(&["get", "key"]);
+    machines.etcdctl("m1", "cert revoke former");
+    machines.etcdctl("other", "get key");
+    for name in FIRST {
+        for (ctl, reason) in [
+            (as_user(machines, &[name], "brief"), "expired"),
+            (as_user(machines, &[name], "former"), "revoked"),
+            (with_files(machines, &[name], ["other/machine/root.pem"; 2]), "tls: "),
+        ] {
+            let ctl = own(ctl);
+            eventually(PATIENCE, reason, || is_refused(&ctl, reason));
+        }
+    }
+    // The brief token has expired before the brief certificate.
+    let (secret, rest) = valid.split_once('.').expect("a token begins with its secret");
+    let (proof, _) = valid.split_once('@').expect("a token ends with addresses");
+    for (token, reason) in [
+        (format!("{}.{rest}", "0".repeat(secret.len())), "the token is wrong"),
+        (revoked, "was revoked"),
+        (expired, "expired"),
+        (format!("{proof}@other:2380"), "does not have the authority that the token names"),
+    ] {
+        machines.check_refused("guest", &setup("join", "guest", &token), reason);
+    }
+    machines.kill("other");
+}
+
+/// All machines lose their data. Then `m2` also loses its certificates and the authorities.
+fn lose_all_disks_and_restore(machines: &mut Machines) {
+    for name in LATER {
+        machines.kill(name);
+        machines.wipe(&format!("{name}/data"));
+    }
+    join(machines, &LATER);
+    let texts = ["restore a backup", "m2:2380 is empty", "m3:2380 is empty", "m4:2380 is empty"];
+    LATER.iter().for_each(|name| machines.wait_for_log(name, &texts));
+    machines.kill("m2");
+    machines.wipe("m2");
+    machines.check_refused("m2", &setup("init", "m2", FLAGS), "continue from them with --restore");
+
+    let restore = setup("init", "m2", "--restore=/shared/backups --identity-file=/shared/key");
+    share(machines, "key", WRONG_KEY);
+    machines.check_refused("m2", &restore, "is encrypted to age1");
+    share(machines, "key", KEY);
+    machines.run("m2", &restore);
+    wait_for_members(machines, &LATER, &[]);
+    let former = own(as_user(machines, &["m2"], "former"));
+    eventually(PATIENCE, "a lasting revocation", || is_refused(&former, "revoked"));
+}
+
+/// The command `init` or `join`. In the image, the program has etcd's name.
+fn setup(verb: &str, name: &str, rest: &str) -> String {
+    format!("etcd {verb} --address={name} --dir=/disk/machine --data-dir=/disk/data {rest}")
+}
+
+/// Starts machines. Their command is the same at each start.
+fn join(machines: &mut Machines, names: &[&str]) {
+    names.iter().for_each(|name| machines.run(name, &setup("join", name, TOKEN)));
+}
+
+fn share(machines: &Machines, file: &str, text: &str) {
+    fs::write(machines.path("shared").join(file), text).expect("the folder is writable");
+}
+
+/// Waits until each of these members answers a linearizable read, and lists exactly these members.
+fn wait_for_members(machines: &Machines, voters: &[&str], replicas: &[&str]) {
+    for name in voters.iter().chain(replicas) {
+        let ctl = as_user(machines, &[name], "app");
+        eventually(2 * PATIENCE, &format!("{voters:?} and {replicas:?} at {name}"), || {
+            ctl.attempt(&["get", "key"])?;
+            let text = ctl.attempt(&["member", "list", "--write-out=json"])?;
+            let list: Value = serde_json::from_str(&text).expect("etcdctl prints JSON");
+            let mut found = [Vec::new(), Vec::new()];
+            for member in list["members"].as_array().expect("the members are a list") {
+                let name = member["name"].as_str().unwrap_or_default();
+                found[usize::from(member["isLearner"] == true)].push(name);
+            }
+            found.iter_mut().for_each(|names| names.sort_unstable());
+            if found == [voters, replicas] { Ok(()) } else { Err(text) }
+        });
+    }
+}
+
+/// Checks that each voter has all writes. Returns the revision of the last one.
+fn check_writes(machines: &Machines, ledger: &Ledger) -> i64 {
+    let revisions = machines.urls("https", &LATER).into_iter().flat_map(|url| {
+        let mut client = Client::new(vec![url]).with_dialer(dialer(machines));
+        ledger.check("load", &mut client, Consistency::Linearizable)
+    });
+    revisions.max().expect("a write was acknowledged")
+}
+
+fn is_refused(ctl: &Etcdctl, reason: &str) -> Result<(), String> {
+    match ctl.attempt(&["get", "key", "--command-timeout=1s"]) {
+        Err(error) if error.contains(reason) => Ok(()),
+        outcome => Err(format!("{outcome:?}")),
+    }
+}
+
+/// etcd's own `etcdctl`, with the files of `cert issue`.
+fn as_user(machines: &Machines, names: &[&str], user: &str) -> Etcdctl {
+    let [certificate, key] = ["crt", "key"].map(|kind| format!("shared/client-{user}.{kind}"));
+    with_files(machines, names, [&certificate, &key])
+}
+
+fn with_files(machines: &Machines, names: &[&str], [certificate, key]: [&str; 2]) -> Etcdctl {
+    let files = [("cacert", "shared/ca.crt"), ("cert", certificate), ("key", key)];
+    let flags = files.map(|(flag, file)| format!("--{flag}={}", machines.path(file).display()));
+    Etcdctl { flags: flags.into(), ..etcdctl(machines.urls("https", names)) }
+}
+
+/// The same with etcdd's `etcdctl`, whose errors are tested.
+fn own(ctl: Etcdctl) -> Etcdctl {
+    Etcdctl { path: Server::under_test().beside("etcdctl"), ..ctl }
+}
+
+/// Connects as the user `app`.
+fn dialer(machines: &Machines) -> Dialer {
+    let [trusted, certificate, key] = ["ca.crt", "client-app.crt", "client-app.key"]
+        .map(|file| machines.path("shared").join(file));
+    let (own, trusted) = (Some(Pair { certificate, key }), Some(trusted));
+    let connector = Connector::new(&Settings { own, trusted, ..Settings::default() }, &[b"h2"]);
+    Dialer::new(move |endpoint| {
+        let connector = connector.clone();
+        async move { endpoint.connect_with_connector(connector).await }
+    })
+}
