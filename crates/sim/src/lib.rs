@@ -40,7 +40,7 @@
 //! quorum (`checks/histories.rs`). Some of these runs end with a failover that loses acknowledged
 //! entries (`world/settling.rs`). They have no users and no upkeep.
 //!
-//! With [`Options::autopilot`], the leader chooses the voters (`world/steering.rs`), and an operator
+//! With [`Options::autopilot`], the leader chooses the voters (`world/steering.rs`). An operator
 //! only provides machines and states wishes (`nemesis/autopilot.rs`). The members of a world have
 //! fixed IDs, so each such run also plays the autopilot's starts in a simpler model (`fleet.rs`).
 //!
@@ -75,7 +75,7 @@
 //!
 //! - One change of members happens at a time, and to the voters for which it was decided.
 //! - A member is removed only if it is surplus, or has been silent for the set time.
-//! - At the end, the cluster has the wanted voters, none of them is lost, and a preferred one leads.
+//! - At the end, the cluster has the wanted voters, none is lost, and a preferred one leads.
 //! - No cluster is founded while a machine has data, or an empty one while there are backups.
 //!
 //! With a journal:

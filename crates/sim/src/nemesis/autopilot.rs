@@ -1,4 +1,4 @@
-//! The operator and the machines of a cluster with the autopilot. They promote and remove no member.
+//! The operator and the machines of a cluster with the autopilot.
 
 use proto::autopilotpb::Registry;
 use state::{MemberChange, Published, set_registry};

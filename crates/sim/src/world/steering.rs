@@ -98,7 +98,7 @@ impl World {
         record.silent_since.extend(peer.map(|peer| (peer, self.now)));
     }
 
-    /// Checks the new entries up to this one. A change that another one has overtaken could cost the
+    /// Checks the new entries up to this one. A change that another has overtaken could cost the
     /// quorum, so each must meet the voters for which it was decided.
     pub(super) fn check_voters(&mut self, last: Index) -> Result<(), Violation> {
         if self.parameters.autopilot.is_none() {
