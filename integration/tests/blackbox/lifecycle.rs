@@ -40,6 +40,24 @@ fn etcd_and_etcdd_found_an_open_cluster_in_any_order() {
 }
 
 #[test]
+fn a_cluster_that_is_founded_with_etcd_gets_its_version_while_etcdd_leads() {
+    for (release, version) in [("3.4.23", "3.4.0"), ("3.6", "3.6.0")] {
+        let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
+        let etcd = &mut cluster.members[1];
+        etcd.replace_program(&Server::at(Tools::installed().etcd(release)));
+        etcd.add_flag("--election-timeout=50000".into());
+        etcd.add_flag("--initial-election-tick-advance=false".into());
+        etcd.spawn();
+        etcd.wait_for_log(&["serving peer traffic"]);
+        cluster.members[0].start();
+        eventually(PATIENCE, "the version", || match cluster.members[1].client().page("version") {
+            Ok((_, page)) if page.contains(&format!(r#""etcdcluster":"{version}""#)) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    }
+}
+
+#[test]
 fn a_converted_member_follows_a_majority_that_has_closed_the_cluster() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
     put(&cluster.members[0], "by etcd");

@@ -79,7 +79,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     if !target.is_empty() {
         shared.entry("backup-target".into()).or_insert(target.clone());
     }
-    let mut config = site::parse(&site.member_flags(&credential, &shared)?)?;
+    let config = site::parse(&site.member_flags(&credential, &shared)?)?;
     let source = examine_backups(site, &config, &target).await?;
     let authorities = choose_authorities(site, source.as_ref()).await?;
     if site.configuration().exists() {
@@ -91,15 +91,11 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     directory.set(UNFINISHED, Some(&target))?;
     directory.set_credential(Some(&credential))?;
     directory.renew(&authorities, config.cluster.autopilot.certificate_life)?;
-    directory.set_peers(std::slice::from_ref(&credential.peer_url))?;
-    let settings = &mut config.cluster.autopilot;
-    (settings.founders, settings.peers) =
-        (config.advertise_peer_urls.iter().cloned().collect(), vec![]);
-    (settings.restores, settings.backups) =
-        (source.is_some(), source.as_ref().map(|it| it.config.clone()));
-    // Machines of a restored cluster wait for this one. With another name, they do not join yet.
-    config.initial_cluster_token = pki::new_secret();
-    let member = Member::start(config.clone()).await.map_err(|error| error.to_string())?;
+    if !site.configuration().exists() {
+        directory.set_peers(std::slice::from_ref(&credential.peer_url))?;
+    }
+    let member = Member::start(as_founder(&config, source.as_ref())).await;
+    let member = member.map_err(|error| error.to_string())?;
     let pilot = Pilot::new(member.handle(), &config);
     secure(&member).await?;
     let shared = register(site, &pilot, (&credential, &shared), source.as_ref()).await?;
@@ -203,6 +199,18 @@ async fn choose_authorities(
         )),
         _ => Ok(authorities),
     }
+}
+
+/// The configuration of a member that founds alone, and takes in no other machine.
+fn as_founder(config: &Config, source: Option<&Source>) -> Config {
+    let mut config = config.clone();
+    let settings = &mut config.cluster.autopilot;
+    settings.founders = config.advertise_peer_urls.iter().cloned().collect();
+    (settings.peers, settings.machine_dir) = (Vec::new(), None);
+    (settings.restores, settings.backups) = (source.is_some(), source.map(|it| it.config.clone()));
+    // Machines of a restored cluster wait for this one. They ignore a cluster with another token.
+    config.initial_cluster_token = pki::new_secret();
+    config
 }
 
 /// Enables all features and authentication. The user `root` has certificates and no password.

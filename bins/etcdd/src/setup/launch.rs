@@ -3,11 +3,12 @@
 use std::env;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal};
-use std::os::unix::fs::lchown;
+use std::os::unix::fs::{OpenOptionsExt, chown, lchown};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nix::libc::O_NOFOLLOW;
 use nix::unistd::{User, geteuid};
 
 use super::site::{self, START, Site, say};
@@ -39,7 +40,7 @@ pub(super) fn start(site: &Site<'_>) -> Result<(), String> {
     // The log would push the lines for the operator off the screen.
     if io::stderr().is_terminal() {
         let path = site.directory.file("etcdd.log");
-        let log = File::options().create(true).append(true).open(&path);
+        let log = File::options().create(true).append(true).custom_flags(O_NOFOLLOW).open(&path);
         member.stderr(log.map_err(|error| format!("cannot open {}: {error}", path.display()))?);
         say(&format!("The member runs until you stop it. Its log is {}.", path.display()))?;
     }
@@ -74,10 +75,13 @@ fn hand_over(site: &Site<'_>) -> Result<Option<User>, String> {
     let found = User::from_name(SERVICE).map_err(|error| format!("cannot read users: {error}"))?;
     let Some(user) = found else { return Ok(None) };
     pki::make_directory(&site.data_dir)?;
-    let wal_dir = site.stored()?.remove("wal-dir");
-    let wal_dir = wal_dir.as_deref().map(Path::new).filter(|path| path.exists());
-    for path in [&*site.directory.0, &site.data_dir].into_iter().chain(wal_dir) {
-        let given = path.canonicalize().and_then(|path| give(&path, &user));
+    // Only the member's folder is handed over as a whole, because the disk may have other files.
+    let given = chown(&site.data_dir, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
+    given.map_err(|error| format!("cannot give the data directory to {SERVICE}: {error}"))?;
+    let wal_dir = site.stored()?.remove("wal-dir").map(PathBuf::from);
+    for path in [site.directory.0.clone(), site.data_dir.join("member")].into_iter().chain(wal_dir)
+    {
+        let given = give(&path, &user);
         given.map_err(|error| format!("cannot give {} to {SERVICE}: {error}", path.display()))?;
     }
     Ok(Some(user))

@@ -45,12 +45,13 @@ const LOCAL: [&str; 6] =
     ["backend", "leader-priority", "learner-serves", "raft-log", "wal-dir", "log-outputs"];
 
 /// The flags that would replace the cluster, or the settings that protect it.
-const RESERVED: [&str; 5] = [
+const RESERVED: [&str; 6] = [
     "autopilot-founders",
     "autopilot-restore",
     "backup-identity-file",
     "config-file",
     "force-new-cluster",
+    "initial-cluster",
 ];
 
 /// The flags of a member, unless the operator sets them.
@@ -120,9 +121,9 @@ impl<'a> Site<'a> {
     }
 
     pub(super) fn check_no_data(&self) -> Result<(), String> {
-        let why =
-            || format!("{} has the data of a member; move it away first", self.data_dir.display());
-        (!self.has_data()).then_some(()).ok_or_else(why)
+        let folders = ["member", "member.replaced"].map(|name| self.data_dir.join(name));
+        let Some(found) = folders.iter().find(|folder| folder.exists()) else { return Ok(()) };
+        Err(format!("{} has the data of a member; move it away first", found.display()))
     }
 
     /// Tells the operator that a repeated command changes nothing.

@@ -7,7 +7,7 @@
 //! | nothing | a cluster with a quorum lists its URL | takes that member's place |
 //! | | that cluster does not list it | is added as a learner |
 //! | | all founders answer, and a cluster lists it as a new voter | takes that place |
-//! | | all founders are empty, and no other machine has data | founds, if it is the first founder |
+//! | | all founders, and all other known machines, are empty | founds, if it is the first founder |
 //! | a member | the cluster lists that member | continues, with a repair |
 //! | | the autopilot has replaced it | sets its data aside |
 //! | | an operator has removed it | ends |
@@ -130,7 +130,9 @@ impl Canvass {
         let lists = || self.running().map(|(_, it)| it).filter(|it| !it.members.is_empty());
         if let Some(report) = lists().next() {
             // The first election needs this vote. A member that has run may have voted before.
-            let own = self.place_in(report).filter(|own| own.client_urls.is_empty())?;
+            let own = self
+                .place_in(report)
+                .filter(|own| own.client_urls.is_empty() && !own.is_learner)?;
             let is_agreed = lists().all(|other| self.place_in(other) == Some(own))
                 && !of_founders.iter().any(|it| matches!(it, Presence::Occupied(_)));
             return is_agreed.then(|| take_place(report, own));
@@ -138,7 +140,9 @@ impl Canvass {
         let is_first = self.urls.contains(self.founders.first()?);
         let founders = self.founders.iter().zip(of_founders).map(|(url, it)| self.founder(url, it));
         let founders = founders.collect::<Result<_, _>>().ok()?;
-        (is_first && !self.has_seen_data()).then_some(Course::Found(founders))
+        // Other machines may have replaced the founders as voters.
+        let all_answer = self.answers.iter().all(|(_, answer)| answer.is_ok());
+        (is_first && all_answer && !self.has_seen_data()).then_some(Course::Found(founders))
     }
 
     /// The member that a founder would be, or what keeps it from founding.
@@ -170,7 +174,7 @@ impl Canvass {
         };
         let what = match self.founders.first() {
             Some(first) if holding == Holding::Nothing && !self.has_seen_data() => {
-                format!("{first} to found the cluster, when all founders are empty")
+                format!("{first} to found the cluster, when all machines are empty")
             }
             _ => "a cluster with a quorum; if that is lost for good, restore a backup".into(),
         };
@@ -252,7 +256,7 @@ mod tests {
                 |own: &u64| matches!(round(*own, &word).decide(Holding::Nothing), Course::Found(_));
             founding.extend((1..=4).filter(founds).map(|own| format!("{own} {word}")));
         }
-        assert_eq!(founding, ["1 eeee", "1 eees", "1 eeef"]);
+        assert_eq!(founding, ["1 eeee", "1 eeef"]);
     }
 
     #[test]

@@ -74,6 +74,8 @@ pub enum Effect {
     Draw(Vec<Member>),
     /// Like [`Draw`](Self::Draw), and write the newest backup into the data directory.
     Restore(Vec<Member>),
+    /// End the running member as a removed one. Only [`Event::Failed`] follows.
+    Leave,
     /// Close the member's files, and rename them.
     SetAside(Aside),
 

@@ -106,7 +106,10 @@ impl PeerReports {
     /// anything about space.
     #[must_use]
     pub fn judge_low_on_space(&self) -> Option<Fitness> {
-        if self.has(ProbeReport::Timely) || self.has(ProbeReport::Unknown) {
+        if [ProbeReport::Timely, ProbeReport::Slow, ProbeReport::Unknown]
+            .into_iter()
+            .any(|it| self.has(it))
+        {
             return Some(Fitness::LowOnSpace);
         }
         self.has(ProbeReport::LowOnSpace).then_some(Fitness::Fit)
@@ -127,7 +130,7 @@ impl PeerReports {
 mod tests {
     use alloc::vec;
 
-    use ProbeReport::{Late, LowOnSpace, Timely, Unknown};
+    use ProbeReport::{Late, LowOnSpace, Slow, Timely, Unknown};
     use state::Member;
 
     use super::*;
@@ -174,6 +177,7 @@ mod tests {
     fn writes_are_diverted_only_if_another_member_has_space() {
         assert_eq!(reports(&[LowOnSpace, Late]).judge_low_on_space(), Some(Fitness::Fit));
         assert_eq!(reports(&[Late]).judge_low_on_space(), None);
+        assert_eq!(reports(&[Slow]).judge_low_on_space(), Some(Fitness::LowOnSpace));
         assert_eq!(reports(&[LowOnSpace, Timely]).judge_low_on_space(), Some(Fitness::LowOnSpace));
     }
 }

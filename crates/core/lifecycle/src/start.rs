@@ -81,6 +81,8 @@ pub struct Lifecycle {
     is_repairing: bool,
     /// Whether this start loads the state from the journal, because the engine was damaged.
     is_reloaded: bool,
+    /// How often the running member was observed without a leader, and its IDs.
+    leaderless: Option<(u32, Identity)>,
 }
 
 /// What the next event is about, where its kind does not say that.
@@ -125,6 +127,7 @@ impl Lifecycle {
             needs_check: flags.checks_data,
             is_repairing: false,
             is_reloaded: false,
+            leaderless: None,
         }
     }
 
@@ -471,7 +474,7 @@ impl Lifecycle {
     fn observed(&mut self, view: &MemberView) -> Vec<Effect> {
         if !view.has_joined {
             self.wait = Some(Wait::of_running(view, self.flags));
-            return vec![Effect::AwaitJoining];
+            return self.doubt(view).into_iter().chain([Effect::AwaitJoining]).collect();
         }
         if !view.is_open && !matches!(self.stage, Stage::Running(true)) {
             // With a journal, the members in its own state may have been gone before it joined.

@@ -16,6 +16,7 @@
 //! | `beside` | notices differences from etcd, follows its version, and hands over |
 //! | `migration` | closes a cluster that is open for etcd, and reopens it |
 //! | `promotion` | promotes learners that have caught up |
+//! | `steering` | removes dead and surplus members, and moves the leadership |
 //! | `repair` | replaces a member's data with a copy that a majority confirms |
 //!
 //! Each of them has a method `advance`, which takes one step. It returns `None` if the machine

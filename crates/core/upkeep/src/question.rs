@@ -172,6 +172,8 @@ pub enum ProbeReport {
     LowOnSpace = 2,
     /// It waits for a read.
     Late = 3,
+    /// Its last read has succeeded late, and it has space.
+    Slow = 4,
 }
 
 /// The answer to [`Question::Standing`].

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use proto::autopilotpb::Registry;
+use proto::etcdserverpb::AlarmType;
 use state::{Level, Members};
 use tracing::{info, warn};
 use units::{Index, NodeId, Term, Time};
@@ -91,8 +92,10 @@ impl Steering {
             Phase::ReadingStatus(answers, task) => match io.result(*task)? {
                 Ok(Output::Status(status)) => {
                     let answers = core::mem::take(answers);
+                    // The first round of a term only sets the goal.
+                    let has_goal = self.goal.is_some_and(|(term, _)| term == status.term);
                     self.learn(io.now, facts, &answers, &status);
-                    Phase::Deciding
+                    if has_goal { Phase::Deciding } else { Phase::Pausing }
                 }
                 _ => Phase::Pausing,
             },
@@ -178,6 +181,7 @@ impl Steering {
         Situation {
             leader: facts.config.node,
             has_autopilot: facts.replace_after().is_some() && facts.state.level >= Level::REGISTRY,
+            is_suspect: facts.state.alarms.any(AlarmType::Corrupt),
             members: &facts.state.members,
             registry,
             health: &self.health,

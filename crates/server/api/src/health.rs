@@ -68,7 +68,7 @@ impl Health {
 }
 
 fn status(fitness: Fitness) -> ServingStatus {
-    if fitness.is_current() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    if fitness == Fitness::Fit { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
 fn answer(status: ServingStatus) -> HealthCheckResponse {

@@ -198,8 +198,12 @@ async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
         check(pilot, &application, registry, members)?;
         let issued = authorities.issue(credential, keys, life).map_err(Status::invalid_argument)?;
         register(registry, credential);
+        let hash = pki::hash(&credential.secret);
+        let own = registry.machines.iter().find(|it| it.hash == hash).map(|it| it.member);
+        // `member update` changes the URL, and a restore changes the ID.
         let mut voters = members.current.values().filter(|member| !member.is_learner);
-        let is_voter = voters.any(|voter| voter.peer_urls.contains(&credential.peer_url));
+        let is_voter =
+            voters.any(|it| Some(it.id) == own || it.peer_urls.contains(&credential.peer_url));
         Ok((if is_voter { issued } else { issued.without_keys() }, registry.flags.clone()))
     });
     let (issued, flags) = granted.await.inspect_err(|status| {

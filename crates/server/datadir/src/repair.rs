@@ -94,7 +94,8 @@ impl DataDir {
         if !self.engine.exists() && self.former().exists() {
             return Ok(());
         }
-        for note in [RepairNote::Damaged, RepairNote::LeftOpen].map(|note| self.path_of(note)) {
+        let notes = [RepairNote::Damaged, RepairNote::LeftOpen, RepairNote::Removed];
+        for note in notes.map(|note| self.path_of(note)) {
             removed(&note, fs::remove_file(&note))?;
         }
         let copy = self.copy();

@@ -109,6 +109,18 @@ impl UpkeepTasks {
         }
     }
 
+    /// Withdraws a change when this member stops leading, because the next leader makes its own.
+    async fn while_leading<T>(
+        &self,
+        change: impl Future<Output = Result<T, Error>>,
+    ) -> Result<(), Error> {
+        tokio::select! {
+            biased;
+            _ = self.latest.until_leading(|seen| !seen.ready) => Err(Error::NotLeader),
+            changed = change => changed.map(drop),
+        }
+    }
+
     async fn carry_out(&self, task: Task) -> Result<Output, TaskError> {
         match task {
             Task::Ask { to, question } => {
@@ -127,13 +139,14 @@ impl UpkeepTasks {
                 return Ok(Output::Hashed(hash));
             }
             Task::Linearize => self.requests.linearize(self.config.request_timeout).await?,
-            Task::Promote(id) => drop(self.members.promote_here(id).await?),
+            Task::Promote(id) => self.while_leading(self.members.promote_here(id)).await?,
             Task::Propose { command, urgency, by_leader_of } => {
                 let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
                 self.requests.propose(*command, urgency, proposer).await?;
             }
-            Task::Remove(_) if !self.latest.leads() => return Err(Error::NotLeader.into()),
-            Task::Remove(id) => drop(self.members.change(MemberChange::Remove { id }).await?),
+            Task::Remove(id) => {
+                self.while_leading(self.members.change(MemberChange::Remove { id })).await?
+            }
             Task::Replay => {
                 let (stores, to) = (
                     Arc::clone(&self.stores),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use config::{Config, Error};
 use host::Incident;
-use lifecycle::{Cause, Effect, Event, Lifecycle, Next};
+use lifecycle::{Cause, Effect, Event, Lifecycle, Next, StopReason};
 use listen::Bound;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -164,6 +164,7 @@ impl Start<'_> {
                 }
                 return Ok(Event::Running(self.running.insert(running).view()));
             }
+            Effect::Leave => return Err(Failure::Stopped(StopReason::Removed)),
             Effect::KeepEtcdOut => adoption::write_placeholder(plan).await,
             Effect::CheckData => corruption::check(&self.running().handle).await?,
             Effect::ServePeers => {

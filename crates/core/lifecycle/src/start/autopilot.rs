@@ -11,11 +11,14 @@ use tracing::info;
 use super::{Decision, Lifecycle, Stage, end};
 use crate::canvass::{Canvass, Course, Holding};
 use crate::effect::{Aside, Effect, Next, StartRefusal};
-use crate::facts::{Contents, RepairNote};
+use crate::facts::{Contents, MemberView, RepairNote};
 use crate::wait::Wait;
 
 /// The pause between two rounds. It adds less to a founding than an election takes.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// The observations without a leader between two rounds. They take longer than a few elections.
+const DOUBT_EVERY: u32 = 20;
 
 const HAS_BACKUPS: &str = "an operator: all founders are empty, but --backup-target has backups; \
      set --autopilot-restore to continue from them, or choose another target for a new cluster";
@@ -51,7 +54,20 @@ impl Lifecycle {
         vec![Effect::Pause(PAUSE), Effect::Canvass(self.holding())]
     }
 
+    /// A member that knows no present member never hears of its removal, so it asks.
+    pub(super) fn doubt(&mut self, view: &MemberView) -> Option<Effect> {
+        let (count, identity) = self.leaderless.get_or_insert((0, view.identity));
+        *count = if view.has_leader { 0 } else { *count % DOUBT_EVERY + 1 };
+        (self.flags.autopilot && *count == DOUBT_EVERY)
+            .then_some(Effect::Canvass(Holding::Log(*identity)))
+    }
+
     pub(super) fn canvassed(&mut self, canvass: &Canvass) -> Decision {
+        if let Some((_, identity)) = self.leaderless {
+            let is_out =
+                matches!(canvass.decide(Holding::Log(identity)), Course::Retire | Course::SetAside);
+            return Ok(Vec::from_iter(is_out.then_some(Effect::Leave)));
+        }
         let (holding, note) = (self.holding(), self.contents.note.as_ref().map(|(note, _)| *note));
         Ok(match canvass.decide(holding) {
             Course::Continue => return self.inspected(self.contents.clone()),

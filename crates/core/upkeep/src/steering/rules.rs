@@ -66,6 +66,8 @@ pub(super) struct Situation<'a> {
     pub(super) leader: NodeId,
     /// Whether the leader may change the members.
     pub(super) has_autopilot: bool,
+    /// Whether the alarm CORRUPT is raised. No replica is promoted then, and a repair needs voters.
+    pub(super) is_suspect: bool,
     pub(super) members: &'a Members,
     pub(super) registry: &'a Registry,
     pub(super) health: &'a BTreeMap<NodeId, Health>,
@@ -98,7 +100,12 @@ impl Situation<'_> {
     }
 
     fn removal(&self) -> Option<(Step, Reason)> {
-        let (member, reason) = self.dispensable().filter(|_| self.registry.voters > 0)?;
+        (self.registry.voters > 0 && !self.is_suspect).then_some(())?;
+        self.dispensable().into_iter().flatten().find_map(|(member, why)| self.remove(member, why))
+    }
+
+    /// The next step toward the removal of this member, if that is safe.
+    fn remove(&self, member: &Member, reason: Reason) -> Option<(Step, Reason)> {
         let (id, health) = (NodeId(member.id), self.health(member));
         let healthy = self.voters().filter(|it| it.id != id.0 && self.is_healthy(it)).count();
         let keeps_quorum = member.is_learner || 2 * healthy >= self.members.voters();
@@ -120,16 +127,18 @@ impl Situation<'_> {
         Some((record, reason))
     }
 
-    /// The member that should go first.
-    fn dispensable(&self) -> Option<(&Member, Reason)> {
+    /// The members that should go, in their order.
+    fn dispensable(&self) -> [Option<(&Member, Reason)>; 4] {
         let is_dead = |member: &&Member| self.health(member).is_dead;
         let learners = || self.all().filter(|member| member.is_learner);
         let has_spare = learners().filter(|it| self.is_spare(it)).count() > self.vacancies();
         let dead = self.voters().find(is_dead).filter(|_| has_spare);
-        (self.surplus())
-            .or(dead.map(|voter| (voter, Reason::DeadVoter)))
-            .or(learners().find(|it| !self.is_wanted(it)).map(|it| (it, Reason::Unwanted)))
-            .or(learners().find(is_dead).map(|it| (it, Reason::DeadReplica)))
+        [
+            self.surplus(),
+            dead.map(|voter| (voter, Reason::DeadVoter)),
+            learners().find(|it| !self.is_wanted(it)).map(|it| (it, Reason::Unwanted)),
+            learners().find(is_dead).map(|it| (it, Reason::DeadReplica)),
+        ]
     }
 
     fn surplus(&self) -> Option<(&Member, Reason)> {
@@ -141,7 +150,9 @@ impl Situation<'_> {
         // By this order of names, `etcdd-10` goes before `etcdd-9`.
         let voter = self.voters().min_by_key(|voter| {
             let (priority, name) = (self.health(voter).candidacy.priority, &voter.name);
-            (self.is_wanted(voter), self.is_healthy(voter), priority, Reverse((name.len(), name)))
+            let worth =
+                (!self.health(voter).is_dead, self.is_wanted(voter), self.is_healthy(voter));
+            (worth, priority, Reverse((name.len(), name)))
         })?;
         Some((voter, if self.is_wanted(voter) { Reason::Surplus } else { Reason::Unwanted }))
     }
@@ -236,8 +247,14 @@ mod tests {
             );
         }
         let (members, registry, health) = (&members, &registry, &health);
-        let situation =
-            Situation { leader: NodeId(1), has_autopilot: true, members, registry, health };
+        let situation = Situation {
+            leader: NodeId(1),
+            has_autopilot: true,
+            is_suspect: false,
+            members,
+            registry,
+            health,
+        };
         let promoted = members.current.keys().find(|id| situation.may_promote(**id));
         match situation.next_step() {
             Some((Step::Record(registry), _)) => format!("want {}", registry.voters),
@@ -264,6 +281,8 @@ mod tests {
             (3, "v vs v v v", "remove 2"),
             (3, "v v v vm", "wait"),
             (3, "v vs vs vu vu", "wait"),
+            (3, "v vd vd vu vu", "remove 3"),
+            (3, "v v v vm ld", "remove 5"),
             (3, "vu v v v", "transfer 2"),
             (3, "v v vu", "wait"),
             (3, "v v vu l", "promote 4"),

@@ -50,7 +50,8 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
             }
             let is_low = !self.requests.free_space.is_ample();
             let report = match (is_late, is_low) {
-                (true, _) => ProbeReport::Late,
+                (true, true) => ProbeReport::Late,
+                (true, false) => ProbeReport::Slow,
                 (false, true) => ProbeReport::LowOnSpace,
                 (false, false) => ProbeReport::Timely,
             };
@@ -58,7 +59,9 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
             low_since = low_since.or(Some(began)).filter(|_| is_low);
             fitness = match low_since {
                 Some(since) if since.elapsed() >= election => {
-                    self.ask_peers().await.judge_low_on_space().unwrap_or(fitness)
+                    // Over slow links, an answer takes about as long as the probe.
+                    let wait = (2 * began.elapsed()).clamp(election / 4, election);
+                    self.ask_peers(wait).await.judge_low_on_space().unwrap_or(fitness)
                 }
                 _ => Fitness::Fit,
             };
@@ -93,7 +96,7 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
         let (own, election) = (latest.identity.node, self.election_timeout());
         sleep_until(began + election).await;
         loop {
-            let (reports, waited) = (self.ask_peers().await, began.elapsed());
+            let (reports, waited) = (self.ask_peers(election / 4).await, began.elapsed());
             let members = latest.peek(|state| Arc::clone(&state.members));
             // A learner has no election timer, so consensus keeps its leader for ever.
             let is_learner = members.current.get(&own).is_some_and(|member| member.is_learner);
@@ -108,9 +111,9 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
         }
     }
 
-    /// Collects the answers that arrive within E/4. This always takes that long, so that the probe
+    /// Collects the answers that arrive in a time. This always takes that long, so that the probe
     /// can end after an election whose end a peer has seen first.
-    async fn ask_peers(&self) -> PeerReports {
+    async fn ask_peers(&self, wait: Duration) -> PeerReports {
         let Requests { latest, peers, .. } = self.requests;
         let members = latest.peek(|state| Arc::clone(&state.members));
         let mut asking = JoinSet::new();
@@ -125,7 +128,7 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
                 }
             });
         }
-        sleep(self.election_timeout() / 4).await;
+        sleep(wait).await;
         PeerReports(std::iter::from_fn(|| asking.try_join_next()).flatten().flatten().collect())
     }
 }

@@ -23,6 +23,10 @@ use urls::Urls;
 use crate::ask::text_of;
 use crate::serving::ports;
 
+/// Without these headers, a peer would take the notice for a malformed message of gRPC.
+const FOR_GRPC: [(&str, &str); 2] =
+    [("grpc-status", "14"), ("grpc-message", "it does not run yet")];
+
 /// Keeps the peer URLs until the member runs. After an announcement, it answers all requests with
 /// the status 503 and the notice. etcd and etcdd retry such requests. Dropping it ends the server.
 pub(super) struct PeerPort {
@@ -82,10 +86,9 @@ impl PeerPort {
         // Only a transport can serve these.
         drop(bound.take_udp());
         let current = self.notice.subscribe();
-        let pages = self
-            .page
-            .clone()
-            .fallback(move || ready((StatusCode::SERVICE_UNAVAILABLE, text_of(*current.borrow()))));
+        let pages = self.page.clone().fallback(move || {
+            ready((StatusCode::SERVICE_UNAVAILABLE, FOR_GRPC, text_of(*current.borrow())))
+        });
         let options = Options::peers(acceptor.cloned());
         let (workers, stop) = (Workers::threads(), self.stop.subscribe());
         let serving =

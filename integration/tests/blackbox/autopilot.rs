@@ -1,0 +1,84 @@
+//! Clusters that look after themselves.
+
+mod backups;
+mod machines;
+mod members;
+
+use std::fs;
+use std::path::Path;
+
+use integration::{Cluster, Etcdctl, PATIENCE, Server, eventually};
+use serde_json::Value;
+
+/// Keys of age that protect nothing but these tests. The first one belongs to the recipient.
+const RECIPIENT: &str = "age1zxrynnu90njf529hwl4n8gz5sukt00kkk3ytfjqap7904pv509asjydm5h";
+const IDENTITIES: [&str; 2] = [
+    "AGE-SECRET-KEY-1DUG5GKY3VZKS40SMN7LZAPA8RQVJ99WFN34V6LLSY2F6KZU0K0FSRS3W2N",
+    "AGE-SECRET-KEY-1ME5FV7KH6C8RLU9EL25R26HHHL9WSQX89SMZVGN2XHX6LHUR0FGS2WL338",
+];
+
+/// Writes the right and the wrong key, with the line ends of Windows.
+fn identity_files(folder: &Path) -> [String; 2] {
+    [0, 1].map(|at| {
+        let path = folder.join(format!("identity-{at}"));
+        fs::write(&path, format!("# a key\r\n{}\r\n", IDENTITIES[at])).expect("it is writable");
+        path.display().to_string()
+    })
+}
+
+/// Members with the autopilot, of which the first three are the founders.
+fn piloted(members: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(Server::under_test(), members, flags);
+    let urls = Vec::from_iter(cluster.members.iter().map(|member| member.peer_url.clone()));
+    for member in &mut cluster.members {
+        member.remove_flags("--initial-cluster");
+        member.add_flag("--autopilot".into());
+        member.add_flag(format!("--autopilot-founders={}", urls[..3].join(",")));
+    }
+    cluster
+}
+
+/// Waits until exactly these members vote or are replicas, and the autopilot has nothing to do.
+#[track_caller]
+fn wait_for_roles(etcdctl: &Etcdctl, voters: &str, replicas: &str) {
+    eventually(PATIENCE, &format!("voters {voters} and replicas {replicas}"), || {
+        let text = etcdctl.attempt(&["autopilot", "status", "-w=json"])?;
+        let status: Value = serde_json::from_str(&text).expect("it is JSON");
+        let names = |roles: &[&str]| {
+            let members = status["members"].as_array().expect("a list").iter();
+            let members = members
+                .filter(|it| it["state"] == "ok" && roles.iter().any(|role| it["role"] == *role));
+            Vec::from_iter(members.filter_map(|member| member["name"].as_str())).join(" ")
+        };
+        let fits = names(&["leader", "voter"]) == voters && names(&["replica"]) == replicas;
+        if fits && status["next"] == "nothing" { Ok(()) } else { Err(text) }
+    });
+}
+
+/// Waits until the output of a command has a line with all these texts.
+#[track_caller]
+fn wait_for_line(etcdctl: &Etcdctl, arguments: &[&str], texts: &[&str]) {
+    eventually(PATIENCE, &format!("{texts:?}"), || {
+        let output = etcdctl.attempt(arguments)?;
+        let has_all = |line: &str| texts.iter().all(|text| line.contains(text));
+        if output.lines().any(has_all) { Ok(()) } else { Err(output) }
+    });
+}
+
+/// Writes a key, and waits until the cluster has saved it in a backup. Returns its revision.
+#[track_caller]
+fn put_and_wait_for_backup(etcdctl: &Etcdctl, key: &str, target: &str) -> i64 {
+    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", key, "precious"]));
+    let revision = etcdctl.json(&["get", key])["header"]["revision"].as_i64().expect("a number");
+    wait_for_line(etcdctl, &["backup", "list", target], &[&format!(" to {revision},")]);
+    revision
+}
+
+/// Whether a file below this path contains the text.
+fn is_stored(path: &Path, text: &str) -> bool {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|entry| is_stored(&entry.path(), text)),
+        Err(_) if path.ends_with("reserve") => false,
+        Err(_) => fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text)),
+    }
+}

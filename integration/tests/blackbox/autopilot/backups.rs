@@ -1,0 +1,81 @@
+//! Backups that the cluster saves, and encrypted ones.
+
+use std::fs;
+
+use integration::{Cluster, Server, succeed};
+use tempfile::TempDir;
+
+use super::{
+    RECIPIENT, identity_files, is_stored, piloted, put_and_wait_for_backup, wait_for_line,
+};
+use crate::migration::put;
+
+#[test]
+fn backups_continue_through_failures_and_no_empty_cluster_replaces_them() {
+    let folder = TempDir::new().expect("there is room");
+    let [target, away] = ["target", "away"].map(|it| folder.path().join(it).display().to_string());
+    fs::create_dir(&target).expect("the folder is writable");
+    let mut cluster = piloted(3, &[&format!("--backup-target={target}"), "--backup-interval=1s"]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().patient();
+    put_and_wait_for_backup(&etcdctl, "first", &target);
+    fs::rename(&target, &away).expect("the folder is writable");
+    wait_for_line(&etcdctl, &["autopilot", "events"], &["failed to save a backup"]);
+    put(&cluster.members[0], "unsaved");
+    fs::rename(&away, &target).expect("the folder is writable");
+    cluster.kill_leader();
+    let before = put_and_wait_for_backup(&etcdctl, "second", &target);
+
+    cluster.running().into_iter().for_each(|position| cluster.members[position].kill());
+    for member in &mut cluster.members {
+        member.wipe();
+        member.spawn();
+    }
+    cluster.members[0].wait_for_log(&["not serving clients yet", "--backup-target has backups"]);
+    cluster.members[0].add_flag("--autopilot-restore".into());
+    cluster.members[0].restart();
+    cluster.members[1..].iter_mut().for_each(|member| member.wait_until_ready());
+    assert_eq!(etcdctl.run(&["get", "second"]).trim(), "second\nprecious");
+    assert!(put_and_wait_for_backup(&etcdctl, "third", &target) > before + 1_000_000_000);
+}
+
+#[test]
+fn encrypted_backups_expire_across_compactions_without_the_private_key() {
+    let mut cluster = Cluster::start(1);
+    let (etcdctl, folder) = (cluster.own_etcdctl().patient(), cluster.path().to_owned());
+    let [target, file] = ["target", "file"].map(|it| folder.join(it).display().to_string());
+    let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
+    wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
+    let compact = |puts: usize| {
+        let revisions = (0..puts).map(|_| etcdctl.json(&["put", "hidden-key", "hidden-value"]));
+        let last = Vec::from_iter(revisions).pop().expect("there are puts");
+        etcdctl.run(&["compaction", "--physical", &last["header"]["revision"].to_string()]);
+    };
+    for deleted in [0, 2, 2] {
+        compact(2);
+        assert!(etcdctl.run(&save).contains(&format!("Deleted backups: {deleted}")));
+        etcdctl.run(&["put", "hidden-too", "hidden-value"]);
+        assert!(etcdctl.run(&save).contains(" changes, encrypted"));
+    }
+    // A manifest lists the bytes of a key as numbers.
+    assert!(!is_stored(target.as_ref(), "hidden") && !is_stored(target.as_ref(), "104,105,100"));
+    etcdctl.wait_for_refusal(&save[..3], "has encrypted backups");
+    let ([right, wrong], restore) =
+        (identity_files(&folder), ["backup", "restore", &target, &file]);
+    etcdctl.wait_for_refusal(&restore, "no identity file");
+    etcdctl.wait_for_refusal(&[&restore[..], &["--identity-file", &wrong]].concat(), "wrong key");
+    etcdctl.run(&[&restore[..], &["--identity-file", &right]].concat());
+    assert!(
+        etcdctl.run(&["backup", "verify", &target, "--identity-file", &right]).contains("2 keys")
+    );
+
+    // Only the ID of the history shows this restore.
+    let member = &mut cluster.members[0];
+    member.kill();
+    member.wipe();
+    let etcdutl = Server::under_test().beside("etcdutl");
+    succeed(&mut member.restore_command(&etcdutl, file.as_ref(), &member.listing()));
+    member.start();
+    compact(20);
+    etcdctl.wait_for_refusal(&save, "does not continue them");
+}

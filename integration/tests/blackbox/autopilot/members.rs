@@ -1,0 +1,127 @@
+//! Founding, replacing and draining members, and the choice of the leader.
+
+use std::fs;
+
+use harness::until;
+use integration::{Cluster, Consistency, Load, PATIENCE, Server, eventually};
+
+use super::{piloted, wait_for_line, wait_for_roles};
+use crate::doctor::members::set_faults;
+use crate::migration::put;
+
+const EVENTS: [&str; 2] = ["autopilot", "events"];
+
+#[test]
+fn a_lost_disk_is_repaired_and_a_lost_machine_is_replaced() {
+    let mut cluster = piloted(4, &["--autopilot-replace-after=15s"]);
+    cluster.start_these(&[2, 1, 0]);
+    let (etcdctl, load) = (cluster.own_etcdctl(), Load::start("k", cluster.endpoints(), 1));
+    wait_for_roles(&etcdctl, "m0 m1 m2", "");
+    cluster.members[0].kill();
+    cluster.members[0].wipe();
+    cluster.members[0].start();
+    wait_for_line(&etcdctl, &EVENTS, &["(m0) was repaired", "its data was lost"]);
+    cluster.members[1].kill();
+    cluster.members[3].start();
+    wait_for_roles(&etcdctl, "m0 m2 m3", "");
+    wait_for_line(&etcdctl, &EVENTS, &["was removed", "has been silent"]);
+    cluster.members[1].start();
+    wait_for_roles(&etcdctl, "m0 m2 m3", "m1");
+    assert!(cluster.members[1].data_dir.join("member.replaced").exists());
+    load.finish().check("k", &mut cluster.members[1].client(), Consistency::Linearizable);
+    // A removal by an operator is final.
+    assert!(cluster.remove(1).success());
+}
+
+#[test]
+fn the_number_of_voters_follows_a_command() {
+    let mut cluster = piloted(5, &[]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..3]);
+    wait_for_roles(&etcdctl, "m0 m1 m2", "m3 m4");
+    etcdctl.run(&["autopilot", "set", "--voters=5"]);
+    wait_for_roles(&etcdctl, "m0 m1 m2 m3 m4", "");
+    put(&cluster.members[4], "kept");
+    cluster.make_leader(4);
+    etcdctl.wait_for_refusal(&["autopilot", "set", "--members=m0"], "at least as many names");
+    etcdctl.run(&["autopilot", "set", "--voters=3", "--members=m0,m1,m2", "--wait=1m"]);
+    wait_for_roles(&etcdctl, "m0 m1 m2", "");
+    cluster.members[4].wait_for_log(&["not serving clients yet", "not among those"]);
+    etcdctl.run(&["autopilot", "set", "--members="]);
+    wait_for_roles(&etcdctl, "m0 m1 m2", "m3 m4");
+    cluster.check_same_data();
+}
+
+#[test]
+fn emptied_members_found_nothing_while_a_founder_is_silent_or_has_data() {
+    let mut cluster = piloted(4, &[]);
+    cluster.start_these(&[0, 1, 2]);
+    put(&cluster.members[2], "kept");
+    cluster.members[2].pause();
+    cluster.members[..2].iter_mut().for_each(|member| member.kill());
+    cluster.members[..2].iter_mut().for_each(|member| member.wipe());
+    [0, 1, 3].into_iter().for_each(|position| cluster.members[position].spawn());
+    cluster.members[0].wait_for_log(&["not serving clients yet", "is empty", "does not answer"]);
+    cluster.members[2].resume();
+    eventually(PATIENCE, "the reason", || match cluster.members[0].client().page("readyz") {
+        Ok((503, page)) if page.contains("without a quorum") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert!([0, 1, 3].iter().all(|position| !cluster.members[*position].data_dir.exists()));
+}
+
+#[test]
+fn a_cluster_from_etcd_adopts_the_autopilot_and_backups_member_by_member() {
+    let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
+    let (load, target) = (Load::start("k", cluster.endpoints(), 1), cluster.path().join("backups"));
+    fs::create_dir(&target).expect("the folder is writable");
+    for member in &mut cluster.members {
+        member.add_flag("--autopilot".into());
+        member.add_flag(format!("--backup-target={}", target.display()));
+        member.restart_as(Server::under_test());
+        load.wait_for_more(10);
+    }
+    let etcdctl = cluster.own_etcdctl();
+    eventually(PATIENCE, "the end of the move", || etcdctl.attempt(&["migrate", "finish"]));
+    wait_for_roles(&etcdctl, "m0 m1 m2", "");
+    let ledger = load.finish();
+    until("a backup", || target.join("backup-0000000001.json").exists());
+    cluster.members[1].kill();
+    cluster.members[1].wipe();
+    cluster.members[1].start();
+    ledger.check("k", &mut cluster.members[1].client(), Consistency::Linearizable);
+}
+
+#[test]
+fn a_drained_member_loses_leadership_and_clients_until_it_starts_again() {
+    let mut cluster = Cluster::start(3);
+    let etcdctl = cluster.own_etcdctl();
+    cluster.make_leader(0);
+    eventually(PATIENCE, "the drain", || etcdctl.attempt(&["member", "drain", "m0"]));
+    assert_ne!(cluster.leader(), 0);
+    cluster.members[0].wait_for_log(&["sending clients to other members", "drained"]);
+    etcdctl.wait_for_refusal(&["member", "drain", "m1"], "would cost the quorum");
+    cluster.members[0].restart();
+    eventually(PATIENCE, "the next drain", || etcdctl.attempt(&["member", "drain", "m1"]));
+    etcdctl.run(&["member", "drain", "--undo", "m1"]);
+    cluster.members[2].kill();
+    etcdctl.wait_for_refusal(&["member", "drain", "m1"], "would cost the quorum");
+}
+
+#[test]
+fn the_preferred_member_leads_unless_its_disk_stalls() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    let stall = cluster.path().join("stall");
+    set_faults(&mut cluster, 2, &[&format!("FAULT_STALL_BY={}", stall.display())]);
+    cluster.members[2].add_flag("--leader-priority=1".into());
+    cluster.start_these(&[0, 1]);
+    cluster.members[2].start();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..2]);
+    wait_for_line(&etcdctl, &EVENTS, &["(m2) became the leader", "--leader-priority"]);
+    fs::write(&stall, "").expect("the folder is writable");
+    put(&cluster.members[0], "key");
+    wait_for_line(&etcdctl, &EVENTS, &["became the leader", "disk stalled"]);
+    fs::remove_file(&stall).expect("the file exists");
+    put(&cluster.members[2], "key");
+    assert_ne!(cluster.leader(), 2);
+}
