@@ -68,9 +68,7 @@ impl World {
             }
             Fact::LogInstalled(index) => member.durable.installed(index),
             Fact::LogTrimmed => checks.tally.note("log trimmed"),
-            Fact::Made(entries) => {
-                entries.iter().try_for_each(|entry| checks.made(id, entry))?;
-            }
+            Fact::Made(entries) => entries.iter().try_for_each(|entry| checks.made(id, entry))?,
             Fact::Note(what) => checks.tally.note(what),
             Fact::Published(published) => self.check_published(id, &published)?,
             Fact::Repaired(state) => self.check_repaired(id, &state)?,
