@@ -14,9 +14,9 @@ use raftlog::Identity;
 use state::Member;
 use units::{ClusterId, HardState, Index, NodeId, Position, Term, Time};
 
-use crate::checks::{Violation, ensure};
 use crate::random::Random;
 use crate::tally::{RunLog, Tally};
+use crate::violation::{Violation, ensure};
 
 /// The steps with faults. They are enough for several foundings and replacements.
 const FAULTY_STEPS: u64 = 1_500;

@@ -125,6 +125,7 @@ mod stop;
 #[cfg(test)]
 mod stories;
 mod tally;
+mod violation;
 mod workload;
 mod world;
 

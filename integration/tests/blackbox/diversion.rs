@@ -105,6 +105,7 @@ fn clients_leave_a_member_whose_disk_is_full() {
     watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
     disk.fill();
     cluster.members[0].wait_for_log(&[DIVERTING, "low on disk space"]);
+    wait_for_health(&cluster.members[0], NOT_SERVING);
     check_calls(&cluster.own_etcdctl(), "low");
     let alone = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]);
     alone.wait_for_refusal(&["put", "a", "1"], "database space exceeded");

@@ -30,7 +30,8 @@ const PURE: &[Pure] = &[
     // `once_cell`: computes the keys that a user can access when they are first needed.
     pure("crates/core/auth", &["bytes", "once_cell"]),
     pure("crates/core/lease", &[]),
-    pure("crates/core/lifecycle", &["tracing"]),
+    // `serde`: machines tell each other what they hold.
+    pure("crates/core/lifecycle", &["serde", "tracing"]),
     // `crc32c`: the checksum of a batch.
     pure("crates/journal/contract", &["bytes", "crc32c", "parking_lot"]),
     pure("crates/machine/contract", &["bytes"]),

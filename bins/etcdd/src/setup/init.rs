@@ -169,9 +169,7 @@ async fn choose_authorities(
         None if directory.can_sign() => directory.authorities()?,
         None => {
             if source.is_some() {
-                say(
-                    "The backup has no authorities, so all machines and clients need new certificates.",
-                )?;
+                say("The backup has no authorities, so all certificates must be issued again.")?;
             }
             let clients = Authority::generate("etcdd clients")?;
             Authorities { clients, peers: Authority::generate("etcdd peers")? }
@@ -275,8 +273,8 @@ fn report(
         }
     };
     say(&format!(
-        "{what}, with the member {} at {}.\nOn each further machine, run this within {} hours:\n\n    \
-         etcdd join {argument}\n",
+        "{what}, with the member {} at {}.\nOn each further machine, run this within {} \
+         hours:\n\n    etcdd join {argument}\n",
         flags["name"],
         flags["advertise-client-urls"],
         TOKEN_LIFE.as_secs() / 3_600

@@ -79,7 +79,7 @@ fn hand_over(site: &Site<'_>) -> Result<Option<User>, String> {
     let given = chown(&site.data_dir, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
     given.map_err(|error| format!("cannot give the data directory to {SERVICE}: {error}"))?;
     let wal_dir = site.stored()?.remove("wal-dir").map(PathBuf::from);
-    for path in [site.directory.0.clone(), site.data_dir.join("member")].into_iter().chain(wal_dir)
+    for path in [site.directory.file("."), site.data_dir.join("member")].into_iter().chain(wal_dir)
     {
         let given = give(&path, &user);
         given.map_err(|error| format!("cannot give {} to {SERVICE}: {error}", path.display()))?;

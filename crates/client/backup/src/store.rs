@@ -176,7 +176,8 @@ impl Store {
         Input::open(plain.path(), name)
     }
 
-    /// Compares the data of a backup with the manifest. Returns its path, and the copy if that is one.
+    /// Compares the data of a backup with the manifest. Returns its path, and the copy if that is
+    /// one.
     pub(crate) async fn fetch(
         &self,
         backup: &Manifest,

@@ -66,14 +66,17 @@ impl Promotion {
     ) -> Option<()> {
         let next = match self.phase {
             Phase::Choosing => Ok(match self.candidates.pop() {
-                Some(to) if facts.is_learner(to) && steering.may_promote(facts, to) => Phase::AskingStanding(
-                    to,
-                    io.run(Task::Ask { to, question: Question::Standing(()) }),
-                ),
+                Some(to) if facts.is_learner(to) && steering.may_promote(facts, to) => {
+                    Phase::AskingStanding(
+                        to,
+                        io.run(Task::Ask { to, question: Question::Standing(()) }),
+                    )
+                }
                 Some(_) => Phase::Choosing,
                 None => {
                     let mut learners = facts.state.conf_state.learners.iter();
-                    let has_vacancy = facts.counts_voters() && learners.any(|id| steering.may_promote(facts, *id));
+                    let has_vacancy = facts.counts_voters()
+                        && learners.any(|id| steering.may_promote(facts, *id));
                     let pause = facts.config.checks.learners.or(has_vacancy.then_some(ROUND));
                     self.goal = self.goal.filter(|_| pause.is_some());
                     self.pause.wait(io, facts, pause)?;
@@ -105,16 +108,13 @@ impl Promotion {
                 }
             }),
             Phase::ProbingAgain(id, task) => Ok(match io.answer(task)? {
-                Ok(_) if steering.may_promote(facts, id) => Phase::Promoting(id, io.run(Task::Promote(id))),
+                Ok(_) if steering.may_promote(facts, id) => {
+                    Phase::Promoting(id, io.run(Task::Promote(id)))
+                }
                 _ => Phase::Choosing,
             }),
             Phase::Promoting(id, task) => io.result(task)?.map(|_| {
-                let reason = match facts.counts_voters() {
-                    true => "it has caught up, and the cluster has too few voters",
-                    false => "it has caught up",
-                };
-                info!("promoted-member-id" = %id, "reason" = reason, "promoted a learner automatically");
-                io.note(Incident::Promoted(id), reason);
+                report(io, facts, id);
                 Phase::Choosing
             }),
         };
@@ -136,6 +136,15 @@ impl Promotion {
             self.candidates = caught_up.map(|peer| peer.id).collect();
         }
     }
+}
+
+fn report(io: &mut Io, facts: &Facts, id: NodeId) {
+    let reason = match facts.counts_voters() {
+        true => "it has caught up, and the cluster has too few voters",
+        false => "it has caught up",
+    };
+    info!("promoted-member-id" = %id, "reason" = reason, "promoted a learner automatically");
+    io.note(Incident::Promoted(id), reason);
 }
 
 /// Sends a question to a member, if it is a learner that has started and has long been connected.

@@ -69,8 +69,9 @@ impl Acceptor {
         }
     }
 
-    /// The same acceptor, except that [`accept`](Self::accept) asks no client for a certificate that
-    /// offers this application protocol. **The server must treat clients without one as strangers.**
+    /// The same acceptor, except that [`accept`](Self::accept) asks no client for a certificate
+    /// that offers this application protocol. **The server must treat clients without one as
+    /// strangers.**
     #[must_use]
     pub fn with_guests(self, protocol: &'static [u8]) -> Self {
         Self { guests: Some(protocol), ..self }

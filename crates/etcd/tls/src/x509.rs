@@ -37,8 +37,9 @@ pub(crate) use self::reader::{Reader, SEQUENCE};
 pub(crate) use self::rsa::SmallKeys;
 pub(crate) use self::signature::{Version, schemes, verify_handshake};
 
-/// Whether each element of some DER ends within the one around it. The library `x509-cert` allocates
-/// the length that an element claims before it reads the element, so its input needs this check.
+/// Whether each element of some DER ends within the one around it. The library `x509-cert`
+/// allocates the length that an element claims before it reads the element, so its input needs this
+/// check.
 #[must_use]
 pub fn has_valid_lengths(der: &[u8]) -> bool {
     Reader::new(der).has_valid_lengths()

@@ -1,7 +1,7 @@
 //! The backups that a cluster saves and restores by itself.
 //!
-//! The functions of the crate `backup` block on files, and a target can hang. So they run on threads
-//! of their own, and no request and no stop waits for them.
+//! The functions of the crate `backup` block on files, and a target can hang. So they run on
+//! threads of their own, and no request and no stop waits for them.
 
 mod restore;
 mod schedule;

@@ -41,7 +41,7 @@ impl Autopilot for Pilot {
                 is_voter: !member.is_learner,
                 is_leader: leader == Some(*id),
                 answers: answers.contains_key(id),
-                has_autopilot: matches!(answers.get(id), Some(Answer::Candidacy(it)) if it.has_autopilot),
+                has_autopilot: answers.get(id).is_some_and(has_autopilot),
             })
         });
         Ok(message!(pb::StatusResponse {
@@ -209,6 +209,10 @@ impl Autopilot for Pilot {
             authorities: authorities,
         }))
     }
+}
+
+fn has_autopilot(answer: &Answer) -> bool {
+    matches!(answer, Answer::Candidacy(candidacy) if candidacy.has_autopilot)
 }
 
 fn life(seconds: i64) -> Result<Duration, Status> {

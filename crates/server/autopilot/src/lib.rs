@@ -1,6 +1,7 @@
 //! What a member does with sockets, files and clocks for a cluster that looks after itself.
 //!
-//! `lifecycle::canvass` decides how a member starts, and `upkeep` chooses the voters and the leader.
+//! `lifecycle::canvass` decides how a member starts, and `upkeep` chooses the voters and the
+//! leader.
 //!
 //! | module | job |
 //! |---|---|

@@ -87,9 +87,9 @@ impl Member {
     /// # Errors
     ///
     /// When it failed. With a journal or the autopilot, [`Removed`](host::Ending::Removed) is an
-    /// error too, because the member may return. It can start again after [`stop`](Self::stop). Also
-    /// call `stop` after a [loss](host::Ending::is_journal_loss), so that the member's data is on
-    /// its disk.
+    /// error too, because the member may return. It can start again after [`stop`](Self::stop).
+    /// Also call `stop` after a [loss](host::Ending::is_journal_loss), so that the member's data is
+    /// on its disk.
     pub async fn ended(&self) -> Result<(), Error> {
         self.wait().await.map_err(|end| end.error)
     }

@@ -152,17 +152,11 @@ impl Start<'_> {
             Effect::ReadHead => return Ok(journal::read_head(plan).await?),
             Effect::CreateCluster => return Ok(journal::create_cluster(plan).await?),
             Effect::Run { peers, is_restarted, distrusts } => {
-                let files = Arc::clone(&self.files);
-                let take = move |plan: &Plan| files.lock().begin(plan, &peers, is_restarted);
-                let (begun, port) = (blocking(plan, take).await?, self.peer_port.take().await?);
+                let take =
+                    move |files: &mut Files, plan: &Plan| files.begin(plan, &peers, is_restarted);
+                let (begun, port) = (self.with_files(take).await?, self.peer_port.take().await?);
                 let running = Running::start(plan, begun, port, distrusts).await?;
-                if self.is_repaired {
-                    let repaired = Incident::Repaired(running.handle.identity().node);
-                    running
-                        .handle
-                        .note(&repaired, "its data was lost, outdated or damaged at its start");
-                }
-                return Ok(Event::Running(self.running.insert(running).view()));
+                return Ok(self.adopt(running));
             }
             Effect::Leave => return Err(Failure::Stopped(StopReason::Removed)),
             Effect::KeepEtcdOut => adoption::write_placeholder(plan).await,
@@ -175,12 +169,26 @@ impl Start<'_> {
             Effect::AwaitJoining => return self.running().await_joining().await,
             Effect::CompareBesideEtcd => self.running().compare_beside_etcd().await?,
             effect => {
-                let files = Arc::clone(&self.files);
-                let act = move |plan: &Plan| files.lock().carry_out(plan, effect);
-                return Ok(blocking::<_, Error>(plan, act).await?);
+                return Ok(self.with_files(|files, plan| files.carry_out(plan, effect)).await?);
             }
         }
         Ok(Event::Done)
+    }
+
+    async fn with_files<T: Send + 'static>(
+        &mut self,
+        act: impl FnOnce(&mut Files, &Plan) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let files = Arc::clone(&self.files);
+        blocking(self.plan, move |plan| act(&mut files.lock(), plan)).await
+    }
+
+    fn adopt(&mut self, running: Running) -> Event {
+        if self.is_repaired {
+            let repaired = Incident::Repaired(running.handle.identity().node);
+            running.handle.note(&repaired, "its data was lost, outdated or damaged at its start");
+        }
+        Event::Running(self.running.insert(running).view())
     }
 
     fn running(&mut self) -> &mut Running {

@@ -99,9 +99,9 @@ fn damaged_files_are_named_and_nothing_is_left_behind() {
 
     site.backup("restore out");
     site.refuses("restore out", "\"out\" exists");
-    fs::write(site.path("backups/backup-0000000001.json"), r#"{"format":4}"#).expect("written");
-    site.refuses("list", "it has format 4");
-    site.refuses("verify", "it has format 4");
+    fs::write(site.path("backups/backup-0000000001.json"), r#"{"format":5}"#).expect("written");
+    site.refuses("list", "it has format 5");
+    site.refuses("verify", "it has format 5");
     fs::remove_file(site.path(&format!("backups/{}", names[0]))).expect("removed");
     site.save("chain_incomplete");
     site.verify("");

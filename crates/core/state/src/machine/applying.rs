@@ -283,20 +283,8 @@ impl Machine {
         let results = run(&mut work)?;
         let proposals = work.proposals();
         work.mark_applied(&[]);
-        let Work {
-            group,
-            members,
-            conf_state,
-            alarms,
-            auth,
-            limits,
-            registry,
-            tokens,
-            managed,
-            ..
-        } = work;
-        let (cluster_version, downgrade, level) =
-            (work.cluster_version, work.downgrade, work.level);
+        let Work { group, members, conf_state, alarms, auth, limits, tokens, managed, .. } = work;
+        let Work { cluster_version, downgrade, level, registry, .. } = work;
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
         let (applied, compacted_before, v2) = (work.position, work.compacted_before, work.v2);
         let (open_version, floor, doubts) = (work.open_version, work.floor, work.doubts);

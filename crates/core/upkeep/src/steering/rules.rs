@@ -1,8 +1,8 @@
 //! Which step a leader takes, given the health of the members.
 //!
 //! - A voter is removed only if the healthy voters are a quorum without it.
-//! - A dead voter is removed before a replica is promoted. In the other order, the quorum would rise
-//!   while a voter is missing.
+//! - A dead voter is removed before a replica is promoted. In the other order, the quorum would
+//!   rise while a voter is missing.
 //! - The registry records a removal first. That tells it from an operator's, which is final.
 
 use alloc::boxed::Box;
