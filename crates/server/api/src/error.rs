@@ -248,8 +248,8 @@ pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
 
 /// The status for an error of the member.
 ///
-/// A request that is refused because too many wait gets the status [`busy`]. etcd lets such
-/// requests wait, and its clients retry after the code `Unavailable`. After [`too_many_requests`],
+/// A request that is refused because too many wait gets the status `busy`. etcd lets such
+/// requests wait, and its clients retry after the code `Unavailable`. After `too_many_requests`,
 /// Go's client would end all its watches, and would not retry a read.
 pub fn of_host(error: host::Error) -> Status {
     match error {
