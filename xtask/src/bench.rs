@@ -1,11 +1,10 @@
 //! `cargo xtask bench`: builds the programs as for packages, and runs benchmarks. Most of
 //! them are commands of the load generator `etcdd-load`, and describe themselves with `--help`.
 //!
-//! With `kubernetes --dev` the programs are not optimized: they build much faster, and the checks
-//! are the same. Tables, data and plots go to `bench/` in the target directory, or to the folder
+//! For `budgets` and `kubernetes --dev` the programs are not optimized, so they build much faster.
+//! Tables, data and plots go to `bench/` in the target directory, or to the folder
 //! that `--output` names.
 
-mod counts;
 mod profile;
 
 use std::path::PathBuf;
@@ -23,14 +22,17 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     snapshot …: save and restore a large database; \
     targets …: the goals for speed; neighbours …: a quiet client beside greedy ones; \
     journal …: etcdd on PostgreSQL beside kine; \
-    profile [put|get]: instructions by function; counts [put|get]: system calls and other events";
+    profile [put|get]: instructions by function; counts …: the work of each request; \
+    budgets [--record]: check that work; threads …: CPU time by thread; small …: idle clusters; \
+    section [NAME]: measure a table of the documentation, and write it";
 
 const USAGE: &str = "\
 bench versus|matrix|growth|checks|failover|proxy [--help] [OPTION]…
        cargo xtask bench snapshot|targets|neighbours|journal [--help] [OPTION]…
        cargo xtask bench kubernetes [--dev] [--help] [OPTION]…
        cargo xtask bench profile [put|get|serializable-get|txn|…]
-       cargo xtask bench counts [put|get|… [PROGRAM]]";
+       cargo xtask bench counts|budgets|threads|small [--help] [OPTION]…
+       cargo xtask bench section [NAME [OPTION]…]";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let Some((name, rest)) = arguments.split_first() else { usage(USAGE) };
@@ -41,18 +43,22 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         // Our `etcdctl` is needed to add members with `quic` URLs, which etcd's `etcdctl` rejects.
         "matrix" => (&["etcdd", "etcdd-etcdctl"], Some("bench/matrix")),
         "kubernetes" => (&["etcdd"], Some("bench/kubernetes")),
-        "snapshot" | "checks" | "targets" => (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None),
-        "proxy" | "neighbours" | "journal" => (&["etcdd"], None),
+        "snapshot" | "checks" | "targets" | "section" => {
+            (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None)
+        }
+        "proxy" | "neighbours" | "journal" | "counts" | "budgets" | "threads" | "small" => {
+            (&["etcdd"], None)
+        }
         "profile" => return profile::run(&build(&["etcdd"], &[])?, rest),
-        "counts" => return counts::run(&build(&["etcdd"], &[])?, rest),
         _ => usage(USAGE),
     };
     // The tools of another server are beside it.
     let needed = if given("--bin") || given("--help") { &[] } else { packages };
     let mut arguments = arguments.to_vec();
-    let programs = if name == "matrix" {
+    let is_of_parts = name == "section" && rest.first().is_some_and(|table| table == "parts");
+    let programs = if name == "matrix" || is_of_parts {
         build(packages, &["etcdd/parts"])?
-    } else if name == "kubernetes" && given("--dev") {
+    } else if name == "budgets" || name == "kubernetes" && given("--dev") {
         arguments.retain(|argument| argument != "--dev");
         finish(&mut cargo_build(needed, &[]))?;
         target()?.join("debug")

@@ -63,7 +63,10 @@ const ROUNDS_MAX: u64 = 1_000;
 pub struct Failover {
     #[command(flatten)]
     tested: Tested,
-    /// etcd 3.7, the server to test, or both.
+    /// The server to compare with, as for versus.
+    #[arg(long, default_value = ETCD)]
+    reference: String,
+    /// The reference, the server to test, or both.
     #[arg(long, default_value = "etcd,etcdd", value_delimiter = ',', action = Set)]
     #[arg(value_parser = ["etcd", "etcdd"])]
     servers: Vec<String>,
@@ -98,8 +101,10 @@ impl Failover {
     /// kills its members and removes their data and networks.
     pub fn run(&self) -> Result<bool, Broken> {
         let has = |name| self.servers.iter().any(|server| server == name);
-        let both =
-            [has("etcd").then(|| Side::find(ETCD)), has("etcdd").then(|| self.tested.side())];
+        let both = [
+            has("etcd").then(|| Side::find(&self.reference)),
+            has("etcdd").then(|| self.tested.side()),
+        ];
         let sides: Vec<Side> = both.into_iter().flatten().collect::<Result<_, _>>()?;
         let interrupted = watch_signals()?;
         let tested = usize::from(has("etcd"));

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use proto::etcdserverpb::request_op::Request;
-use proto::etcdserverpb::{RequestOp, TxnRequest};
+use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 
-use crate::message::{Noise, Template};
+use crate::message::{Noise, Template, key};
 use crate::outcome::{Meter, Outcome};
 use crate::pool::Pool;
 use crate::request::{PREFIX, TXN, put_of};
@@ -36,7 +36,7 @@ pub(crate) fn fill(
     value_bytes: usize,
     pids: &[u32],
 ) -> Result<Outcome, Broken> {
-    write(pool, to - from, |at| from + at, value_bytes, pids)
+    write(pool, (PREFIX, to - from), |at| from + at, value_bytes, pids)
 }
 
 /// Writes the first `keys` keys in a random order, which is the same in each run.
@@ -47,7 +47,16 @@ pub(crate) fn fill_shuffled(
 ) -> Result<Outcome, Broken> {
     let mut order: Vec<usize> = (0..keys).collect();
     Rng::with_seed(1).shuffle(&mut order);
-    write(pool, keys, |at| order[at], value_bytes, &[])
+    write(pool, (PREFIX, keys), |at| order[at], value_bytes, &[])
+}
+
+/// Writes keys outside the range that loads use.
+pub(crate) fn fill_others(
+    pool: &mut Pool,
+    keys: usize,
+    value_bytes: usize,
+) -> Result<Outcome, Broken> {
+    write(pool, ("other/", keys), |at| at, value_bytes, &[])
 }
 
 /// Makes a number of calls, of which `open_max` wait for a response at a time, until one fails.
@@ -82,20 +91,20 @@ pub(crate) fn call_all(
     Ok(outcome)
 }
 
-/// Writes so many keys. `number` returns the number of the key at each position.
+/// Writes so many keys with a prefix. `number` returns the number of the key at each position.
 fn write(
     pool: &mut Pool,
-    keys: usize,
+    (prefix, keys): (&str, usize),
     number: impl Fn(usize) -> usize,
     value_bytes: usize,
     pids: &[u32],
 ) -> Result<Outcome, Broken> {
     let meter = Meter::start(pids)?;
-    let (mut txn, mut noise) = (template(BATCH, value_bytes), Noise::new(number(0) as u64));
+    let (mut txn, mut noise) = (template(prefix, BATCH, value_bytes), Noise::new(number(0) as u64));
     let written = call_all(pool, keys.div_ceil(BATCH), CLIENTS, |call, streams| {
         let left = call * BATCH..keys;
         if left.len() < BATCH {
-            txn = template(left.len(), value_bytes);
+            txn = template(prefix, left.len(), value_bytes);
         }
         streams.call(TXN, txn.fill(left.map(&number), &mut noise), call as u64);
     });
@@ -104,8 +113,9 @@ fn write(
     Ok(outcome)
 }
 
-fn template(len: usize, value_bytes: usize) -> Template {
-    let put = RequestOp { request: Some(Request::RequestPut(put_of(value_bytes))) };
+fn template(prefix: &str, len: usize, value_bytes: usize) -> Template {
+    let put = PutRequest { key: key(prefix, 0).into(), ..put_of(value_bytes) };
+    let put = RequestOp { request: Some(Request::RequestPut(put)) };
     let request = TxnRequest { success: vec![put; len], ..TxnRequest::default() };
-    Template::new(TXN, &request, PREFIX)
+    Template::new(TXN, &request, prefix)
 }

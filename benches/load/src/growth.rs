@@ -49,6 +49,9 @@ const MEASURES: [&str; 9] = [
 pub struct Growth {
     #[command(flatten)]
     tested: Tested,
+    /// The server to compare with, as for versus.
+    #[arg(long, default_value = ETCD)]
+    reference: String,
     /// The sizes, in ascending order.
     #[arg(long, default_value = "1000000,10000000,50000000", value_delimiter = ',', action = Set)]
     keys: Vec<usize>,
@@ -68,7 +71,7 @@ impl Growth {
         }
         let unwritable = |error| Broken(format!("{}: {error}", self.output.display()));
         std::fs::create_dir_all(&self.output).map_err(unwritable)?;
-        let sides = self.tested.after([ETCD])?;
+        let sides = self.tested.after([&*self.reference])?;
         let mut runner = Runner::new(Report::new(names(&sides), "one member"));
         runner.turns("growth", &sides, 1, |runner, side| {
             let mut cluster = Cluster::start_of(&side.server, 1, &["--quota-backend-bytes=-1"]);

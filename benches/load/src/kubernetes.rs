@@ -171,7 +171,8 @@ fn run(
     fs::create_dir_all(folder)?;
     let names = names(sides);
     let mut samples = Samples::create(&folder.join("samples.csv"), names.clone())?;
-    let start = |side: &Side| side.start_at(&[], MEMBERS, &[progress_flag(&side.server)]);
+    let start =
+        |side: &Side| side.start_at(&[], MEMBERS, &[progress_flag(&side.server)], |_, _| ());
     let mut clusters: Vec<Cluster> = sides.iter().map(start).collect();
     let (news_sender, news) = mpsc::channel();
     let measured = thread::scope(|scope| -> io::Result<Vec<Measured>> {

@@ -8,7 +8,9 @@
 //! measures the pause and the errors that clients see when the leader is lost. [`targets`]
 //! compares two servers with the project's goals for speed. [`neighbours`] measures how much greedy
 //! clients delay a quiet one. [`journal`] compares etcdd on PostgreSQL with kine. [`training`]
-//! shows the compiler which code is used most.
+//! shows the compiler which code is used most. [`counts`] counts the work of a request, [`threads`]
+//! divides it among threads, and [`small`] measures clusters that are almost idle. [`section`]
+//! writes results into the documentation.
 //!
 //! ```text
 //!   a benchmark ──► Runner ──► Report       turns and rounds; medians, ranges, ratios, targets
@@ -37,6 +39,7 @@
 
 pub mod checks;
 mod closed;
+pub mod counts;
 pub mod failover;
 mod figure;
 mod fill;
@@ -60,10 +63,14 @@ pub mod proxy;
 mod report;
 mod request;
 mod runner;
+pub mod section;
+mod setting;
 mod side;
 pub mod single;
+pub mod small;
 pub mod snapshot;
 pub mod targets;
+pub mod threads;
 pub mod training;
 mod upkeep;
 mod usage;

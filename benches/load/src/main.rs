@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use load::{
-    checks, failover, growth, journal, kubernetes, matrix, neighbours, proxy, single, snapshot,
-    targets, training, versus,
+    checks, counts, failover, growth, journal, kubernetes, matrix, neighbours, proxy, section,
+    single, small, snapshot, targets, threads, training, versus,
 };
 use mimalloc::MiMalloc;
 
@@ -23,6 +23,10 @@ enum Command {
     Versus(versus::Versus),
     Targets(targets::Targets),
     Neighbours(neighbours::Neighbours),
+    Counts(counts::Counts),
+    Budgets(counts::Budgets),
+    Threads(threads::Threads),
+    Small(small::Small),
     Journal(journal::Journal),
     Matrix(matrix::MatrixOptions),
     Kubernetes(kubernetes::Kubernetes),
@@ -31,6 +35,7 @@ enum Command {
     Checks(checks::Checks),
     Proxy(proxy::Proxy),
     Growth(growth::Growth),
+    Section(section::Section),
     Train(training::Train),
     #[command(hide = true)]
     Floor(targets::Floor),
@@ -43,6 +48,10 @@ fn main() -> ExitCode {
         Command::Versus(command) => command.run(),
         Command::Targets(command) => command.run(),
         Command::Neighbours(command) => command.run(),
+        Command::Counts(command) => command.run(),
+        Command::Budgets(command) => command.run(),
+        Command::Threads(command) => command.run(),
+        Command::Small(command) => command.run(),
         Command::Journal(command) => command.run(),
         Command::Matrix(command) => command.run(),
         Command::Kubernetes(command) => command.run(),
@@ -51,6 +60,7 @@ fn main() -> ExitCode {
         Command::Checks(command) => command.run(),
         Command::Proxy(command) => command.run(),
         Command::Growth(command) => command.run(),
+        Command::Section(command) => command.run(),
         Command::Train(command) => command.run(),
         Command::Floor(command) => command.run(),
         Command::Single(command) => command.run(),

@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use clap::{ArgAction::Set, Args, ValueEnum};
-use nemesis::Weather;
 
 use self::cell::Cell;
 use self::parts::{Combination, combinations};
 use crate::plan::{Generator, Plan, Trial};
 use crate::report::{Report, about};
 use crate::runner::save;
+use crate::setting::Setting;
 use crate::side::{Side, Tested};
 use crate::wire::Broken;
 
@@ -69,6 +69,9 @@ impl MatrixOptions {
         };
         let matrix = Matrix::new(extent, &self.only.iter().map(String::as_str).collect::<Vec<_>>());
         let cells = matrix.run(&self.tested.side()?, &self.output)?;
+        if self.durable {
+            println!("{}", output::by_combination(&cells));
+        }
         println!("{}", self.output.join(matrix.table_file()).display());
         Ok(cells.iter().all(|cell| cell.failures.is_empty()))
     }
@@ -202,8 +205,11 @@ impl Matrix {
 }
 
 fn full() -> Plan {
+    let mut trials = Trial::value_variants().to_vec();
+    // The parts in memory would need gigabytes.
+    trials.retain(|trial| *trial != Trial::Put256k);
     Plan {
-        trials: Trial::value_variants().to_vec(),
+        trials,
         rounds: 1,
         measured: Duration::from_secs(5),
         generator: GENERATOR,
@@ -248,7 +254,7 @@ fn in_bad_weather(plan: &Plan, combination: Combination) -> Plan {
         clients: vec![1, 100],
         // Lost packets are rare and slow, so it takes longer to measure their effect.
         measured: 4 * plan.measured,
-        weather: Some(Weather::BAD),
+        settings: vec![Setting::BadLink],
         ..plan.clone()
     };
     plan_of(&plan, combination, PEER_MEMBERS)

@@ -7,6 +7,7 @@
 
 mod greedy;
 mod measurement;
+mod shared;
 
 use std::time::{Duration, Instant};
 use std::{array, thread};
@@ -72,6 +73,9 @@ pub struct Neighbours {
     /// The size of the cluster.
     #[arg(long, default_value_t = 1, value_parser = within(1..))]
     members: usize,
+    /// The runs of each server, each with new data.
+    #[arg(long, default_value_t = 1, value_parser = within(1..))]
+    rounds: usize,
     /// The duration of each kind.
     #[arg(long, default_value = "5", value_parser = seconds)]
     seconds: Duration,
@@ -85,11 +89,15 @@ impl Neighbours {
             tested.flags.push(format!("--memory-limit={LIMIT_MIB}MiB"));
         }
         let (size, time) = (plural(self.members, "member"), self.seconds);
-        let settings =
-            format!("{size} with {KEYS} keys; {QUIET_RATE} quiet requests a second for {time:?}");
+        let settings = format!("{size}; {} of {time:?}", plural(self.rounds, "round"));
         let mut runner = Runner::new(Report::new(names(&sides), &settings));
         for kind in Kind::selected(&self.kinds) {
-            runner.turns(&kind.name(), &sides, 1, |runner, side| {
+            runner.turns(&kind.name(), &sides, self.rounds, |runner, side| {
+                if kind == Kind::Shared {
+                    let mut cluster = side.start(self.members);
+                    let figures = shared::measure(&leader_first(&mut cluster)[0], time);
+                    return figures.map(|figures| runner.add(&kind.name(), &figures));
+                }
                 self.measure(side, kind).map(|measurement| measurement.report(kind, runner))
             });
         }

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use nemesis::Weather;
 
 use crate::options::Choice;
 use crate::report::plural;
 use crate::request::VALUE_BYTES;
+use crate::setting::Setting;
 
 /// A measurement that can be chosen by name.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, ValueEnum)]
@@ -41,6 +41,9 @@ pub(crate) enum Trial {
     FanOut10k,
     /// Keep-alives of leases.
     Lease,
+    /// Puts of 256 kB. They come last on their cluster, because they leave gigabytes.
+    #[value(name = "put-256k")]
+    Put256k,
     /// Puts while history is compacted, and while the engine is defragmented.
     Maintenance,
     /// Memory and disk space with many keys.
@@ -167,8 +170,8 @@ pub(crate) struct Plan {
     pub(crate) warmup: Duration,
     /// How long each load is measured.
     pub(crate) measured: Duration,
-    /// Packet loss and delay between members. `None` for a direct connection.
-    pub(crate) weather: Option<Weather>,
+    /// The disks and distances. All measurements run in each of them.
+    pub(crate) settings: Vec<Setting>,
     /// The client that sends the requests.
     pub(crate) generator: Generator,
 }
@@ -186,7 +189,7 @@ impl Plan {
             keys_max: 1_000_000,
             warmup: Duration::from_secs(1),
             measured: Duration::from_secs(5),
-            weather: None,
+            settings: vec![Setting::Local],
             generator: Generator::Tonic,
         }
     }
@@ -232,7 +235,7 @@ impl Plan {
     /// The approximate duration for this number of servers, on two cores.
     pub(crate) fn estimate(&self, servers: usize) -> Duration {
         let turns = self.members.iter().map(|&members| self.turn_estimate(members));
-        turns.sum::<Duration>() * (self.rounds * servers) as u32
+        turns.sum::<Duration>() * (self.rounds * self.settings.len() * servers) as u32
     }
 
     /// The approximate duration of one round of one server.
@@ -256,7 +259,7 @@ impl Plan {
         let one = self.warmup + self.measured;
         match trial {
             Trial::Idle => Duration::from_secs(4),
-            Trial::Page | Trial::Range => one,
+            Trial::Page | Trial::Range | Trial::Put256k => one,
             // Three seconds to create the watches or leases, and to wait for the last responses.
             Trial::Watch | Trial::Lease | Trial::FanOut10k => one + Duration::from_secs(3),
             Trial::FanOut => (one + Duration::from_secs(3)) * 2,

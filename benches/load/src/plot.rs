@@ -20,28 +20,37 @@ pub(crate) fn all(report: &Report) -> Vec<(&'static str, String)> {
     pictures.into_iter().filter_map(|(name, picture)| Some((name, picture?))).collect()
 }
 
-/// A bar for each row of the table. It begins at 1× and extends to the right if the candidate is
-/// better, otherwise to the left.
+/// A bar for each row of the table, and for each reference.
 fn better(report: &Report) -> Option<String> {
+    let all = report.lines.iter().flat_map(|line| {
+        (0..report.tested).filter_map(move |reference| {
+            let gain = line.gain(reference, report.tested)?;
+            Some((format!("{}, {}", line.case, line.name), reference, gain))
+        })
+    });
+    gains(&report.servers, all)
+}
+
+/// Draws gains of the last server, each with its name and the position of its reference. A bar
+/// begins at 1× and extends to the right if that server is better, otherwise to the left.
+pub(crate) fn gains(
+    servers: &[String],
+    all: impl Iterator<Item = (String, usize, f64)>,
+) -> Option<String> {
     // Longer bars are cut at this value. The number beside the bar is exact.
     const GAIN_MAX: f64 = 20.0;
-    let (candidate, references) = report.servers.split_last()?;
-    let mut rows = Vec::new();
-    for line in &report.lines {
-        for reference in 0..references.len() {
-            let Some(gain) = line.gain(reference, report.tested) else { continue };
-            rows.push(Bar {
-                name: format!("{}, {}", line.case, line.name),
-                span: gain.clamp(1.0 / GAIN_MAX, 1.0)..gain.clamp(1.0, GAIN_MAX),
-                label: format!("{gain:.2}"),
-                colour: colour(&report.servers, reference),
-            });
-        }
-    }
+    let candidate = servers.last()?;
+    let rows = all.map(|(name, reference, gain)| Bar {
+        name,
+        span: gain.clamp(1.0 / GAIN_MAX, 1.0)..gain.clamp(1.0, GAIN_MAX),
+        label: format!("{gain:.2}"),
+        colour: colour(servers, reference),
+    });
+    let rows: Vec<Bar> = rows.collect();
     let least = rows.iter().map(|bar| bar.span.start).fold(0.5, f64::min);
     let most = rows.iter().map(|bar| bar.span.end).fold(2.0, f64::max);
     let title = format!("How many times better {candidate} is");
-    (!rows.is_empty()).then(|| bars(&title, &report.servers, (least..most).log_scale(), &rows))
+    (!rows.is_empty()).then(|| bars(&title, servers, (least..most).log_scale(), &rows))
 }
 
 /// A panel for each load and size of cluster. The horizontal axis shows quantiles from 50 % to

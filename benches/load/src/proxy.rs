@@ -31,6 +31,9 @@ const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total ";
 pub struct Proxy {
     #[command(flatten)]
     tested: Tested,
+    /// The server to compare with, as for versus.
+    #[arg(long, default_value = ETCD)]
+    reference: String,
     /// A multiple of 100.
     #[arg(long, default_value_t = 10_000, value_parser = within(1..))]
     watchers: usize,
@@ -56,7 +59,7 @@ impl Proxy {
             warmup: WARMUP,
             measured: self.seconds,
         };
-        let sides = self.tested.after([ETCD])?;
+        let sides = self.tested.after([&*self.reference])?;
         let settings = "etcd's proxy has one watcher of its own, to notice the loss of the leader";
         let mut runner = Runner::new(Report::new(names(&sides), settings));
         runner.turns("proxy", &sides, 1, |runner, side| {

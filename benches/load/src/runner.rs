@@ -18,6 +18,8 @@ pub(crate) struct Runner {
     pub(crate) report: Report,
     /// The size of the current clusters, if the benchmark has several sizes.
     pub(crate) members: Option<usize>,
+    /// A text that follows the names of the current loads.
+    pub(crate) suffix: &'static str,
     /// The position of the server whose turn it is.
     pub(crate) server: usize,
     /// The folder to which [`Runner::done`] saves the report.
@@ -35,6 +37,7 @@ impl Runner {
         Self {
             report,
             members: None,
+            suffix: "",
             server: 0,
             folder: None,
             planned: None,
@@ -75,7 +78,7 @@ impl Runner {
     }
 
     pub(crate) fn case(&self, load: &str) -> Case {
-        Case::new(load, self.members)
+        Case::new(&format!("{load}{}", self.suffix), self.members)
     }
 
     /// Adds figures of the current server.

@@ -4,7 +4,7 @@ use std::env;
 use std::path::PathBuf;
 
 use clap::Args;
-use integration::{Cluster, MemberNetwork, Server, Tools};
+use integration::{Cluster, Member, MemberNetwork, Server, Tools};
 
 use crate::wire::Broken;
 
@@ -79,15 +79,17 @@ impl Side {
 
     /// Starts a cluster with the flags of all servers and of this one, and waits for its leader.
     pub(crate) fn start(&self, members: usize) -> Cluster {
-        self.start_at(&[], members, &[])
+        self.start_at(&[], members, &[], |_, _| ())
     }
 
-    /// As [`Side::start`], in these networks and with more flags.
+    /// As [`Side::start`], in these networks and with more flags. `prepare` receives each member
+    /// with its position before the start.
     pub(crate) fn start_at(
         &self,
         places: &[MemberNetwork],
         members: usize,
         more: &[&str],
+        prepare: impl Fn(usize, &mut Member),
     ) -> Cluster {
         let own = self.flags.iter().map(String::as_str);
         let flags: Vec<&str> = FLAGS.iter().chain(more).copied().chain(own).collect();
@@ -95,6 +97,9 @@ impl Side {
         // this one.
         rustix::fs::sync();
         let mut cluster = Cluster::prepare_at(places, &self.server, members, &flags);
+        for (position, member) in cluster.members.iter_mut().enumerate() {
+            prepare(position, member);
+        }
         cluster.start_all();
         cluster.leader();
         cluster

@@ -85,7 +85,7 @@ impl Targets {
                 let Some(programs) = programs else { return self.measure_floor(rows, runner) };
                 let mut turn = Turn::start(programs, rows, self.measurement())?;
                 for &row in rows {
-                    runner.add(&row.name(), &turn.measure(row)?);
+                    runner.add(row.title(), &turn.measure(row)?);
                 }
                 Ok(())
             });
@@ -104,7 +104,7 @@ impl Targets {
         let loads = LoadRunner { endpoints, pids, keys: KEYS, measurement: self.measurement() };
         for &row in rows {
             rest(&loads.pids)?;
-            runner.add(&row.name(), &loads.measure(row)?);
+            runner.add(row.title(), &loads.measure(row)?);
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use crate::request::{PREFIX, PUT, RANGE, get_any, put_of};
 use crate::wire::{Broken, Event, Failure, framed};
 
 pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
-const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
+pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 
 /// The token of requests that are not puts. Only one is open at a time.
 const CHORE: u64 = u64::MAX;

@@ -20,6 +20,7 @@ use crate::pool::Pool;
 use crate::report::{Report, Timeline, about, plural};
 use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, RANGE, VALUE_BYTES, get_any};
 use crate::runner::Runner;
+use crate::setting::Setting;
 use crate::side::{ETCD, Side, Tested, leader_first, names, pids};
 use crate::upkeep::{Phase, Steady, upkeep};
 use crate::usage::{MIB, Usage, bytes_below, disk_written, engine_bytes};
@@ -29,6 +30,10 @@ use crate::wire::Broken;
 
 /// The length of many Kubernetes objects.
 const LARGE_VALUE_BYTES: usize = 1_024;
+
+/// The values of [`Trial::Put256k`], and its clients. Together they offer 8 MB in each round trip.
+const HUGE_VALUE_BYTES: usize = 256_000;
+const HUGE_CLIENTS: usize = 32;
 
 /// Watchers, the streams that they share, and puts per second. Most servers can deliver all events
 /// at the first rate, but not at the second one.
@@ -85,6 +90,9 @@ pub struct Versus {
     /// The sizes of clusters.
     #[arg(long, default_value = "1,3", value_delimiter = ',', action = Set)]
     members: Vec<usize>,
+    /// The disks, and the distance between members. A distance needs root, ip and /dev/net/tun.
+    #[arg(long, default_value = "local", value_delimiter = ',', action = Set)]
+    settings: Vec<Setting>,
     /// The runs of each server.
     #[arg(long)]
     rounds: Option<usize>,
@@ -151,7 +159,7 @@ impl Versus {
             keys_max: self.keys_max.unwrap_or(base.keys_max),
             warmup: base.warmup.min(measured / 2),
             measured,
-            weather: None,
+            settings: self.settings.clone(),
             generator: self.generator,
         };
         if plan.keys == 0 || plan.keys_max <= plan.keys {
@@ -171,15 +179,19 @@ fn durations() -> String {
 pub(crate) fn compare(sides: &[Side], plan: &Plan, folder: Option<PathBuf>) -> Runner {
     let mut runner = Runner::new(Report::new(names(sides), &plan.settings()));
     (runner.folder, runner.planned) = (folder, Some(plan.estimate(sides.len())));
-    for &members in &plan.members {
-        runner.members = Some(members);
+    let with_sizes = |&setting| plan.members.iter().map(move |&members| (setting, members));
+    for (setting, members) in plan.settings.iter().flat_map(with_sizes) {
+        (runner.members, runner.suffix) = (Some(members), setting.suffix());
         for trials in plan.stages() {
             let stage = trials[0].stage();
             runner.turns(&Trial::list(trials), sides, plan.rounds, |runner, side| {
                 // The members must stop before their network is removed.
-                let link = plan.weather.map(|weather| Link::make(members, weather)).transpose()?;
+                let link = setting.link(members)?;
                 let places = link.as_ref().map_or(&[][..], Link::places);
-                let cluster = side.start_at(places, members, stage.flags());
+                let cluster = side.start_at(places, members, stage.flags(), |position, member| {
+                    let prefix = setting.prefix(places.get(position));
+                    member.run_by(&prefix.iter().map(String::as_str).collect::<Vec<_>>());
+                });
                 Turn { plan, members, runner, cluster, with_few: Vec::new() }.take(side, trials)
             });
         }
@@ -251,6 +263,10 @@ impl Turn<'_> {
                 let name = format!("whole range of {keys} keys");
                 return self.run(&name, Load::Range { keys }, 1);
             }
+            Trial::Put256k => {
+                let load = Load::Put { keys, value_bytes: HUGE_VALUE_BYTES };
+                return self.run("put of 256 kB", load, HUGE_CLIENTS);
+            }
             Trial::Get => ("linearizable get", Load::Get { keys, serializable: false }),
             Trial::SerializableGet => ("serializable get", Load::Get { keys, serializable: true }),
             Trial::Put => ("put", Load::Put { keys, value_bytes }),
@@ -294,8 +310,7 @@ impl Turn<'_> {
             }
         };
         let after = disk_written(self.cluster.path())?;
-        let far = if self.plan.weather.is_some() { " over a bad link" } else { "" };
-        let name = format!("{name}{far}, {}", plural(clients, "client"));
+        let name = format!("{name}, {}", plural(clients, "client"));
         note_outcome(self.runner, &name, &outcome);
         if matches!(load, Load::Put { .. } | Load::Txn { .. }) {
             self.note_written(&name, before, after, outcome.answered_ever as f64);

@@ -54,8 +54,11 @@ pub struct Link {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// The default MTU of a `tun` device.
-const PACKET_BYTES_MAX: usize = 1_500;
+/// The MTU after [`Link::widen`]: that of jumbo frames. The default is 1,500.
+const PACKET_BYTES_MAX: usize = 9_000;
+
+/// The packets in the queue of a device after [`Link::widen`]: more than all windows of TCP.
+const WIDE_QUEUE_LEN: usize = 10_000;
 
 /// How often each thread checks whether it must end.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -98,6 +101,18 @@ impl Link {
     /// The network and the addresses of each member.
     pub fn places(&self) -> &[MemberNetwork] {
         &self.places
+    }
+
+    /// Enlarges packets and queues, so that the router loses no burst and takes less CPU time.
+    ///
+    /// # Errors
+    ///
+    /// If `ip` fails.
+    pub fn widen(&self) -> io::Result<()> {
+        let (mtu, queue) = (PACKET_BYTES_MAX.to_string(), WIDE_QUEUE_LEN.to_string());
+        (self.first..self.first + self.places.len()).map(name).try_for_each(|name| {
+            ip(&["-n", &name, "link", "set", &name, "mtu", &mtu, "txqueuelen", &queue])
+        })
     }
 
     /// Drops all further packets between this member and the others. The generator still reaches

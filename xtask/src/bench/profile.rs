@@ -87,7 +87,7 @@ fn measure(programs: &Path, setup: &MemberSetup, counts: &Path, load: &str) -> R
 }
 
 /// Starts the only member of a cluster, and writes the keys of the loads.
-pub(super) fn start_filled(
+fn start_filled(
     programs: &Path,
     setup: &MemberSetup,
     server: &mut Command,
@@ -99,7 +99,7 @@ pub(super) fn start_filled(
 }
 
 /// The command that sends a load to the member.
-pub(super) fn generator(programs: &Path, setup: &MemberSetup, load: &str) -> Command {
+fn generator(programs: &Path, setup: &MemberSetup, load: &str) -> Command {
     let mut command = Command::new(programs.join("etcdd-load"));
     command.args([load, &format!("--endpoints={}", setup.client_url), "--keys=20000"]);
     command
@@ -107,7 +107,7 @@ pub(super) fn generator(programs: &Path, setup: &MemberSetup, load: &str) -> Com
 
 /// The number of requests in the output of the generator. It includes the warm-up, because the
 /// counted events do.
-pub(super) fn answered(printed: &str) -> Result<u64, String> {
+fn answered(printed: &str) -> Result<u64, String> {
     let number = |part: &str| part.strip_suffix(" in all")?.parse().ok();
     printed.trim().split("; ").find_map(number).ok_or_else(|| printed.to_owned())
 }

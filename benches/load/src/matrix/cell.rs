@@ -6,6 +6,7 @@ use super::parts::{Combination, combinations, durable_combinations};
 use crate::figure::Figure;
 use crate::plan::Plan;
 use crate::report::{Line, Report, plural};
+use crate::setting::Setting;
 use crate::side::Side;
 use crate::versus::compare;
 
@@ -23,7 +24,7 @@ pub(super) struct Cell {
 /// The name of the cell, and of its file. It contains the number of keys, because a combination has
 /// several cells that differ in it.
 pub(super) fn name(combination: Combination, members: usize, plan: &Plan) -> String {
-    let far = if plan.weather.is_some() { ", far apart" } else { "" };
+    let far = if plan.settings == [Setting::BadLink] { ", far apart" } else { "" };
     let (name, members) = (combination.name(), plural(members, "member"));
     dashed(&format!("{name}, {members}, {} keys{far}", plan.keys_max))
 }

@@ -68,6 +68,8 @@ pub(crate) enum Kind {
     Unread,
     /// All greedy clients at the same time.
     Together,
+    /// Ten ranges of 5 MB at a time on Go's client. Puts and a watcher share its connection.
+    Shared,
 }
 
 impl Kind {
@@ -80,7 +82,7 @@ impl Kind {
     /// What [`Tally::done`] counts.
     pub(super) fn unit(self) -> &'static str {
         match self {
-            Self::Absent | Self::Together => "greedy requests",
+            Self::Absent | Self::Together | Self::Shared => "greedy requests",
             Self::Ranges => "greedy ranges",
             Self::Sorted => "greedy sorted ranges",
             Self::Watchers => "greedy events",
@@ -94,7 +96,7 @@ impl Kind {
     /// The connections of a single client, and the open calls of each.
     fn shape(self) -> (usize, usize) {
         match self {
-            Self::Absent | Self::Together => (0, 0),
+            Self::Absent | Self::Together | Self::Shared => (0, 0),
             Self::Ranges => (4, 8),
             Self::Sorted => (1, 64),
             Self::Watchers | Self::Logins => (4, 16),
@@ -198,7 +200,7 @@ impl Greedy {
     fn begin(&mut self, call: usize, streams: &mut Streams) {
         let token = call as u64;
         match self.tally.kind {
-            Kind::Absent | Kind::Together => {}
+            Kind::Absent | Kind::Together | Kind::Shared => {}
             Kind::Ranges => streams.call(RANGE, &framed(&range_of(0, KEYS)), token),
             Kind::Sorted => {
                 let range = RangeRequest {

@@ -99,7 +99,7 @@ impl LoadRunner {
                 throughput(&self.run(txn, CLIENTS)?, 4.0, Goal::Cost)
             }
             Row::Steady => self.steady()?,
-            Row::Snapshot | Row::Compact | Row::Restore | Row::Pages => {
+            Row::Snapshot | Row::Compact | Row::Restore | Row::Pages | Row::Overwritten => {
                 return Err(Broken(format!("the row {} needs a data directory", row.name())));
             }
         })

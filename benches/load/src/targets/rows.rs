@@ -20,6 +20,8 @@ pub(crate) enum Row {
     Puts1,
     /// Pages of 500 among 400,000 keys that were written in random order.
     Pages,
+    /// Pages of 500 among 400,000 keys that were overwritten at random, in a store of 500,000.
+    Overwritten,
     /// Puts of a single client to the leader of three members.
     #[value(name = "single-3")]
     Single3,
@@ -45,14 +47,36 @@ pub(super) enum Store {
     Small(usize),
     /// One member with many keys that were written in random order.
     Shuffled,
+    /// One member on which those keys are overwritten, and that has further keys.
+    Overwritten,
 }
 
 impl Row {
+    /// The name in reports.
+    pub(super) fn title(self) -> &'static str {
+        match self {
+            Self::Snapshot => "snapshot of 0.8 GB",
+            Self::Compact => "compaction of 0.8 GB",
+            Self::Restore => "restore of 0.8 GB",
+            Self::Single1 => "put, 1 client, 1 member",
+            Self::Puts1 => "put, 1000 clients, 1 member",
+            Self::Pages => "page, keys written at random",
+            Self::Overwritten => "page, keys overwritten at random",
+            Self::Single3 => "put, 1 client, 3 members",
+            Self::Sixteen => "put, 16 clients, 3 members",
+            Self::Steady => "1000 puts a second, 3 members",
+            Self::Gets => "get, 1000 clients, 3 members",
+            Self::Puts3 => "put, 1000 clients, 3 members",
+            Self::Txn => "txn of 4 kB, 1000 clients, 3 members",
+        }
+    }
+
     pub(super) fn store(self) -> Store {
         match self {
             Self::Snapshot | Self::Compact | Self::Restore => Store::History,
             Self::Single1 | Self::Puts1 => Store::Small(1),
             Self::Pages => Store::Shuffled,
+            Self::Overwritten => Store::Overwritten,
             Self::Single3 | Self::Sixteen | Self::Steady | Self::Gets | Self::Puts3 | Self::Txn => {
                 Store::Small(3)
             }
@@ -65,8 +89,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_of_the_four_stores_is_filled_once() {
+    fn each_of_the_five_stores_is_filled_once() {
         let rows = Row::value_variants();
-        assert_eq!(rows.chunk_by(|one, next| one.store() == next.store()).count(), 4);
+        assert_eq!(rows.chunk_by(|one, next| one.store() == next.store()).count(), 5);
     }
 }

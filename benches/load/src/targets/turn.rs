@@ -15,7 +15,7 @@ use super::loads::{
 };
 use super::rows::{Row, Store};
 use crate::figure::{Figure, Goal};
-use crate::fill::{fill, fill_shuffled};
+use crate::fill::{fill, fill_others, fill_shuffled};
 use crate::message::number_of;
 use crate::options::Choice;
 use crate::pool::Pool;
@@ -27,6 +27,9 @@ use crate::wire::{Broken, framed};
 
 /// The keys of [`Store::Shuffled`].
 const SHUFFLED_KEYS: usize = 400_000;
+
+/// The keys of [`Store::Overwritten`] that no page reads.
+const OTHER_KEYS: usize = 100_000;
 
 /// [`Store::History`] has 200,000 versions of 4 kB, which are 0.8 GB.
 const HISTORY_KEYS: usize = 20_000;
@@ -92,7 +95,7 @@ impl<'a> Turn<'a> {
         let (members, keys) = match store {
             Store::History => (1, HISTORY_KEYS),
             Store::Small(members) => (members, KEYS),
-            Store::Shuffled => (1, SHUFFLED_KEYS),
+            Store::Shuffled | Store::Overwritten => (1, SHUFFLED_KEYS),
         };
         let mut cluster = programs.side.start(members);
         let endpoints = leader_first(&mut cluster);
@@ -108,6 +111,11 @@ impl<'a> Turn<'a> {
             }
             Store::Small(_) => {
                 fill(&mut pool()?, 0, keys, VALUE_BYTES, &[])?;
+            }
+            Store::Overwritten => {
+                fill_others(&mut pool()?, OTHER_KEYS, VALUE_BYTES)?;
+                fill(&mut pool()?, 0, keys, VALUE_BYTES, &[])?;
+                fill_shuffled(&mut pool()?, keys, VALUE_BYTES)?;
             }
             Store::Shuffled => {
                 fill_shuffled(&mut pool()?, keys, VALUE_BYTES)?;
@@ -137,7 +145,7 @@ impl<'a> Turn<'a> {
             }
             Row::Compact => self.upkeep(1.5, Self::compact)?,
             Row::Restore => self.restore()?,
-            Row::Pages => self.pages()?,
+            Row::Pages | Row::Overwritten => self.pages()?,
             Row::Txn => self.transactions()?,
             _ => self.runner().measure(row)?,
         })

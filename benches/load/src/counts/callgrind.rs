@@ -1,0 +1,139 @@
+//! Counts instructions with valgrind's `callgrind`. Those of the kernel are not included.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::{fs, thread};
+
+use harness::succeed;
+use integration::{Cluster, Member};
+
+use crate::report::table;
+use crate::side::pids;
+use crate::wire::Broken;
+
+/// A crate has its own row if it has this share of the instructions of some request.
+const SHARE_MIN: f64 = 0.04;
+
+/// The row of all other crates, and of functions without symbols.
+const OTHERS: &str = "others";
+
+/// Instructions for one request, by crate.
+#[derive(Debug, Default)]
+pub(super) struct Instructions(BTreeMap<String, f64>);
+
+impl Instructions {
+    /// Adds a profile of this number of requests.
+    pub(super) fn add(&mut self, profile: &str, requests: f64) {
+        let (mut lines, mut owner) = (profile.lines(), OTHERS);
+        while let Some(line) = lines.next() {
+            if let Some(function) = line.strip_prefix("fn=") {
+                owner = crate_of(function);
+            } else if line.starts_with("calls=") {
+                // The next line repeats the costs of the called function.
+                lines.next();
+            } else if line.starts_with(|first: char| first.is_ascii_digit())
+                && let Some(Ok(cost)) = line.split(' ').nth(1).map(str::parse::<f64>)
+            {
+                *self.0.entry(owner.to_owned()).or_default() += cost / requests;
+            }
+        }
+    }
+
+    pub(super) fn total(&self) -> f64 {
+        self.0.values().sum()
+    }
+
+    fn of(&self, name: &str) -> f64 {
+        self.0.get(name).copied().unwrap_or(0.0)
+    }
+}
+
+/// Lets a member run in `callgrind`, which counts nothing before `instrumentation on`.
+pub(super) fn wrap(member: &mut Member) {
+    member.run_by(&[
+        "valgrind",
+        "--tool=callgrind",
+        "--instr-atstart=no",
+        "--fair-sched=yes",
+        "--compress-strings=no",
+        "--compress-pos=no",
+        &format!("--callgrind-out-file={}", member.data_dir.with_extension("counts").display()),
+    ]);
+}
+
+/// Sends a monitor command of `callgrind` to all members.
+pub(super) fn control(cluster: &mut Cluster, command: &str) {
+    // An idle member needs a tenth of a second to respond.
+    thread::scope(|scope| {
+        for pid in pids(cluster) {
+            let mut vgdb = Command::new("vgdb");
+            vgdb.arg(format!("--pid={pid}")).args(command.split(' '));
+            scope.spawn(move || succeed(&mut vgdb));
+        }
+    });
+}
+
+/// The profile of each member since `zero`, after this number of earlier dumps.
+pub(super) fn dump(cluster: &mut Cluster, earlier: usize) -> Result<Vec<String>, Broken> {
+    control(cluster, "dump");
+    let extension = format!("counts.{}", earlier + 1);
+    let read = |member: &Member| fs::read_to_string(member.data_dir.with_extension(&extension));
+    Ok(cluster.members.iter().map(read).collect::<Result<_, _>>()?)
+}
+
+/// A table with a column for each request. The crates with the largest shares come first.
+pub(super) fn by_crate(title: &str, columns: &[(String, Instructions)]) -> String {
+    let counts = || columns.iter().map(|(_, counted)| counted);
+    let shares = |name| counts().map(move |counted| counted.of(name) / counted.total());
+    let mut names: Vec<&str> = counts().flat_map(|all| all.0.keys()).map(String::as_str).collect();
+    names.sort_unstable();
+    names.dedup();
+    names.retain(|&name| name != OTHERS && shares(name).any(|share| share >= SHARE_MIN));
+    names.sort_by(|&one, &next| shares(next).sum::<f64>().total_cmp(&shares(one).sum()));
+    let cell = |name: &str, counted: &Instructions| match name {
+        OTHERS => counted.total() - names.iter().map(|name| counted.of(name)).sum::<f64>(),
+        _ => counted.of(name),
+    };
+    let rows = names.iter().copied().chain([OTHERS]).map(|name| {
+        let cells = counts().map(|counted| format!("{:.0}", cell(name, counted)));
+        [name.to_owned()].into_iter().chain(cells).collect()
+    });
+    let headings = [title].into_iter().chain(columns.iter().map(|(name, _)| name.as_str()));
+    table(&headings.collect::<Vec<_>>(), rows)
+}
+
+/// The first crate in a function's name. Generic code of the standard library counts for the crate
+/// of its type, if the name contains one.
+fn crate_of(function: &str) -> &str {
+    let paths = function.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter));
+    let mut crates = paths.filter_map(|path| Some(path.split_once("::")?.0));
+    match function.trim_start_matches('_') {
+        name if name.starts_with("mi_") || name.starts_with("rust") && name.contains("__rust_") => {
+            "allocating"
+        }
+        name if name.contains("::") => {
+            crates.find(|name| !["", "core", "alloc", "std"].contains(name)).unwrap_or("std")
+        }
+        name if name.starts_with("mem") => "copying, comparing",
+        _ => OTHERS,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_instruction_counts_once_for_the_crate_of_its_function() {
+        let mut counted = Instructions::default();
+        let profile = "summary: 202\nfn=<h2::Frame as core::fmt::Debug>::fmt\n7 60\n\
+            cfn=mi_free\ncalls=3 0\n8 40\n9 20\nfn=mi_free\n0 40\nfn=raft::step\n1 2\n\
+            fn=core::ptr::drop_in_place<h2::Frame>\n1 60\nfn=<alloc::vec::Vec<T>>::push\n1 20\n";
+        counted.add(profile, 2.0);
+        assert_eq!(
+            by_crate("crate", &[("put".to_owned(), counted)]),
+            "| crate | put |\n|---|---|\n| h2 | 70 |\n| allocating | 20 |\n| std | 10 |\n\
+             | others | 1 |\n"
+        );
+    }
+}

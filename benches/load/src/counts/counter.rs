@@ -1,0 +1,93 @@
+//! Counts the events of running members.
+
+use std::process::Command;
+
+use harness::{PATIENCE, Process};
+use integration::Cluster;
+use serde_json::Value;
+
+use crate::side::pids;
+use crate::threads::ThreadUsage;
+use crate::wire::Broken;
+
+/// The calls that [`Counter::IoCalls`] leaves out. Waits depend on races between threads, mappings
+/// on the allocator's timers, and readings of clocks on the machine's hardware.
+const WITHOUT_UNSTEADY: &str = "--trace=!futex,sched_yield,/epoll_p?wait,%memory,%clock";
+
+/// A kind of event.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Counter {
+    /// As the members report them. The number of each thread lags by up to 64 KiB of objects.
+    Allocations,
+    SystemCalls,
+    /// The system calls whose number does not depend on the machine.
+    IoCalls,
+    /// How often a thread has slept.
+    WakeUps,
+}
+
+impl Counter {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Allocations => "allocations",
+            Self::SystemCalls => "system calls",
+            Self::IoCalls => "system calls without waits",
+            Self::WakeUps => "wake-ups",
+        }
+    }
+
+    /// The events of all members during some work.
+    pub(super) fn count(
+        self,
+        cluster: &mut Cluster,
+        work: impl FnOnce() -> Result<(), Broken>,
+    ) -> Result<f64, Broken> {
+        let pids = pids(cluster);
+        match self {
+            Self::Allocations => {
+                let before = allocations(cluster)?;
+                work()?;
+                Ok(allocations(cluster)? - before)
+            }
+            Self::SystemCalls => system_calls(&pids, "--trace=all", work),
+            Self::IoCalls => system_calls(&pids, WITHOUT_UNSTEADY, work),
+            Self::WakeUps => {
+                let mut threads = ThreadUsage::start(&pids)?;
+                work()?;
+                threads.sample()?;
+                Ok(threads.total().wake_ups)
+            }
+        }
+    }
+}
+
+fn allocations(cluster: &Cluster) -> Result<f64, Broken> {
+    let mut sum = 0.0;
+    for member in &cluster.members {
+        let (_, page) = member.client().page("debug/vars")?;
+        let variables: Value = serde_json::from_str(&page).unwrap_or_default();
+        let missing = || Broken("the server reports no allocations in /debug/vars".to_owned());
+        sum += variables["memstats"]["Mallocs"].as_f64().ok_or_else(missing)?;
+    }
+    Ok(sum)
+}
+
+fn system_calls(
+    pids: &[u32],
+    filter: &str,
+    work: impl FnOnce() -> Result<(), Broken>,
+) -> Result<f64, Broken> {
+    let mut strace = Command::new("strace");
+    strace.args(["--follow-forks", "--summary-only", "--summary-columns=calls,name", filter]);
+    strace.args(pids.iter().map(|pid| format!("--attach={pid}")));
+    let mut tracer = Process::spawn(&mut strace, None);
+    for pid in pids {
+        tracer.wait_for_line(&format!("Process {pid} attached"), PATIENCE).map_err(Broken)?;
+    }
+    work()?;
+    tracer.terminate();
+    tracer.wait(PATIENCE).map_err(Broken)?;
+    let total = |line: &String| line.strip_suffix("total")?.trim().parse().ok();
+    // Without any call, there is no summary.
+    Ok(tracer.lines().iter().find_map(total).unwrap_or(0.0))
+}

@@ -1,0 +1,165 @@
+//! Measures a table of the documentation again, and writes it into its page.
+//!
+//! A page contains everything that defines a table, so its commands and figures cannot diverge:
+//!
+//! ```text
+//!     cargo xtask bench neighbours --seconds=3        the last commands before the table
+//! <!-- columns of neighbours: p99 ms; peak MiB -->    the layout, the name, and the figures
+//! | … |
+//! <!-- end -->
+//! ```
+//!
+//! With `rows` in place of `columns`, each figure has a row and each server a column.
+
+mod layout;
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, fs};
+
+use clap::Args;
+use tempfile::TempDir;
+
+use self::layout::{Layout, Printed};
+use crate::wire::Broken;
+
+const PAGES: [&str; 3] =
+    ["docs/performance.md", "docs/scaling.md", "docs/storage-and-transport.md"];
+
+const COMMAND: &str = "    cargo xtask bench ";
+const END: &str = "<!-- end -->";
+
+/// The benchmarks that get a new folder as `--output`. `matrix` would reuse the cells in an old
+/// one. The others draw a plot with their own name.
+const WITH_OUTPUT: [&str; 3] = ["failover", "growth", "matrix"];
+
+/// The table that is also drawn, to a file of the same name.
+const CHARTED: &str = "etcd";
+
+/// Measures a table of the documentation with the commands above it, and writes it into its page.
+#[derive(Args, Debug)]
+pub struct Section {
+    /// The root of the repository.
+    #[arg(long, default_value = ".")]
+    root: PathBuf,
+    /// The table. Without it, all tables are listed.
+    name: Option<String>,
+    /// Options for each of its commands, such as --bin and --reference.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    options: Vec<String>,
+}
+
+impl Section {
+    /// Returns whether all commands have succeeded. Failed measurements are listed in the page.
+    pub fn run(&self) -> Result<bool, Broken> {
+        for page in PAGES {
+            let path = self.root.join(page);
+            for slot in slots(&read(&path)?)? {
+                match &self.name {
+                    Some(name) if *name == slot.name => return self.fill(&path, &slot),
+                    Some(_) => {}
+                    None => println!("{:<12} {page}: {}", slot.name, slot.commands.join("; ")),
+                }
+            }
+        }
+        self.name.as_ref().map_or(Ok(true), |name| Err(Broken(format!("no table is named {name}"))))
+    }
+
+    fn fill(&self, page: &Path, slot: &Slot) -> Result<bool, Broken> {
+        let (mut printed, mut is_clean) = (Printed::default(), true);
+        let plots = self.root.join("benches");
+        for line in &slot.commands {
+            let (benchmark, folder) = (line.split(' ').next().unwrap_or_default(), TempDir::new()?);
+            let mut command = Command::new(env::current_exe()?);
+            command.args(line.split_whitespace());
+            if WITH_OUTPUT.contains(&benchmark) {
+                command.arg("--output").arg(folder.path());
+            }
+            let ended = command.args(&self.options).stderr(Stdio::inherit()).output()?;
+            let text = String::from_utf8_lossy(&ended.stdout);
+            print!("{text}");
+            if !printed.add(&text, &slot.figures) {
+                return Err(Broken(format!("`{line}` has no figure for this table")));
+            }
+            is_clean &= ended.status.success();
+            let plot = format!("{benchmark}.svg");
+            if folder.path().join(&plot).exists() {
+                fs::copy(folder.path().join(&plot), plots.join(&plot))?;
+            }
+        }
+        // The page can have been edited during the measurement.
+        let mut text = read(page)?;
+        let current = slots(&text)?.into_iter().find(|current| current.name == slot.name);
+        let current = current.ok_or_else(|| Broken(format!("{} was removed", slot.name)))?;
+        text.replace_range(current.content, &printed.markdown(slot.layout, &slot.figures));
+        fs::write(page, text)?;
+        if let Some(chart) = printed.chart().filter(|_| slot.name == CHARTED) {
+            fs::write(plots.join(format!("{CHARTED}.svg")), chart)?;
+        }
+        eprintln!("wrote {} to {}; check the text around it", slot.name, page.display());
+        Ok(is_clean)
+    }
+}
+
+/// The place of a table in a page.
+#[derive(Debug)]
+struct Slot {
+    name: String,
+    layout: Layout,
+    figures: Vec<String>,
+    /// The arguments of this program, for each run.
+    commands: Vec<String>,
+    /// The bytes between the two comments.
+    content: Range<usize>,
+}
+
+fn read(page: &Path) -> Result<String, Broken> {
+    fs::read_to_string(page).map_err(|error| Broken(format!("{}: {error}", page.display())))
+}
+
+fn slots(page: &str) -> Result<Vec<Slot>, Broken> {
+    let (mut slots, mut offset) = (Vec::new(), 0);
+    for line in page.split_inclusive('\n') {
+        offset += line.len();
+        let (layout, rest) = match line.trim_end().trim_end_matches(" -->").split_once(" of ") {
+            Some(("<!-- rows", rest)) => (Layout::Rows, rest),
+            Some(("<!-- columns", rest)) => (Layout::Columns, rest),
+            _ => continue,
+        };
+        let (name, figures) = rest.split_once(": ").unwrap_or((rest, ""));
+        let (before, after) = page.split_at(offset);
+        let block = before.rsplit("\n\n").find(|block| block.contains(COMMAND));
+        let len = after.find("<!--").filter(|&at| after[at..].starts_with(END));
+        let incomplete = || Broken(format!("the table {name} lacks its command or {END}"));
+        let (block, len) = block.zip(len).ok_or_else(incomplete)?;
+        let block = block.replace("\\\n", "");
+        let commands = block.lines().filter_map(|line| line.strip_prefix(COMMAND));
+        slots.push(Slot {
+            name: name.to_owned(),
+            layout,
+            figures: figures.split_terminator("; ").map(str::to_owned).collect(),
+            commands: commands.map(str::to_owned).collect(),
+            content: offset..offset + len,
+        });
+    }
+    Ok(slots)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_has_the_last_commands_before_it_and_needs_its_own_end() {
+        let page = format!(
+            "{COMMAND}old\n\n{COMMAND}a \\\n--b\n{COMMAND}c\n\nText.\n\n\
+             <!-- rows of x: p99 of puts, ms; MiB -->\n| 1 |\n{END}\n"
+        );
+        let [slot] = slots(&page).unwrap().try_into().unwrap();
+        assert_eq!(slot.commands, ["a --b", "c"]);
+        assert_eq!(slot.figures, ["p99 of puts, ms", "MiB"]);
+        assert_eq!(&page[slot.content], "| 1 |\n");
+        assert!(slots(&(page.replace(END, "") + &page)).is_err());
+    }
+}

@@ -1,0 +1,126 @@
+//! Shortens the printed reports of benchmarks to the figures of a page.
+
+use crate::plot;
+use crate::report::table;
+
+/// Where a table has its figures.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Layout {
+    Rows,
+    Columns,
+}
+
+/// The chosen parts of reports that have the same first servers.
+#[derive(Debug, Default)]
+pub(super) struct Printed {
+    servers: Vec<String>,
+    /// Each row has a load, a figure, and a cell for each server.
+    rows: Vec<Vec<String>>,
+    /// Tables of other shapes, and failures.
+    verbatim: String,
+}
+
+impl Printed {
+    /// Adds these figures of a report. Returns whether it has any, or a table of another shape.
+    pub(super) fn add(&mut self, report: &str, figures: &[String]) -> bool {
+        let (known, mut has_table) = (self.rows.len(), false);
+        let cells = |line: &str| -> Vec<String> {
+            line.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect()
+        };
+        for block in report.split("\n\n").map(str::trim) {
+            if let Some(rest) = block.strip_prefix("| load | figure |") {
+                let mut lines = rest.lines().map(cells);
+                let headings = lines.next().into_iter().flatten();
+                let servers: Vec<_> = headings.take_while(|name| name != "target").collect();
+                let chosen = lines.filter(|row| figures.contains(&row[1]));
+                self.rows.extend(chosen.map(|row| row[..2 + servers.len()].to_vec()));
+                if servers.len() > self.servers.len() {
+                    self.servers = servers;
+                }
+            } else if block.starts_with('|') || block.starts_with("FAILED") {
+                has_table |= block.starts_with('|');
+                self.verbatim += &format!("{block}\n\n");
+            }
+        }
+        has_table || self.rows.len() > known
+    }
+
+    /// The tables, with empty lines around them.
+    pub(super) fn markdown(&self, layout: Layout, figures: &[String]) -> String {
+        let first = match layout {
+            _ if self.rows.is_empty() => String::new(),
+            Layout::Rows => self.in_rows() + "\n",
+            Layout::Columns => self.in_columns(figures) + "\n",
+        };
+        format!("\n{first}{}", self.verbatim)
+    }
+
+    /// The second server's gain in the first figure of each load.
+    pub(super) fn chart(&self) -> Option<String> {
+        let gain = |rows: &[Vec<String>]| {
+            let [load, figure, _, cell, ..] = &rows[0][..] else { return None };
+            let gain = cell.split_once(" = ")?.1.strip_suffix('×')?.parse().ok()?;
+            Some((format!("{load}: {figure}"), 0, gain))
+        };
+        plot::gains(self.servers.get(..2)?, self.loads().filter_map(gain))
+    }
+
+    fn loads(&self) -> impl Iterator<Item = &[Vec<String>]> {
+        self.rows.chunk_by(|one, next| one[0] == next[0])
+    }
+
+    fn in_rows(&self) -> String {
+        let mut headings = vec!["load", "figure"];
+        headings.extend(self.servers.iter().map(String::as_str));
+        let rows = self.loads().flat_map(|rows| rows.iter().cloned().enumerate());
+        let rows = rows.map(|(position, mut row)| {
+            if position > 0 {
+                row[0].clear();
+            }
+            row.resize(headings.len(), "–".to_owned());
+            row
+        });
+        table(&headings, rows)
+    }
+
+    /// A cell has the median of each server, without the range of the rounds and the ratio.
+    fn in_columns(&self, figures: &[String]) -> String {
+        let corner = self.servers.join(" → ");
+        let headings: Vec<&str> = [&corner].into_iter().chain(figures).map(|s| &**s).collect();
+        let rows = self.loads().map(|rows| {
+            let cell = |figure: &String| {
+                let cells = rows.iter().filter(|row| row[1] == *figure).flat_map(|row| &row[2..]);
+                cells.filter_map(|cell| cell.split(' ').next()).collect::<Vec<_>>().join(" → ")
+            };
+            [rows[0][0].clone()].into_iter().chain(figures.iter().map(cell)).collect()
+        });
+        table(&headings, rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::figure::{Figure, Goal};
+    use crate::report::{Case, Report};
+
+    #[test]
+    fn a_page_gets_the_chosen_figures_and_all_failures() {
+        let mut report = Report::new(vec!["a".into(), "b".into()], "here");
+        for (server, value) in [(0, 6.0), (1, 2.0)] {
+            let figures = ["ms", "MiB"].map(|name| Figure(name, value, Goal::Lower(1.0)));
+            report.add(server, &Case::new("put", None), &figures);
+        }
+        report.failures.push("get".into());
+        let (mut printed, figures) = (Printed::default(), ["ms".to_owned()]);
+        assert!(!Printed::default().add(&report.markdown(), &["seconds".to_owned()]));
+        assert!(printed.add(&report.markdown(), &figures));
+        assert_eq!(
+            printed.markdown(Layout::Columns, &figures),
+            "\n| a → b | ms |\n|---|---|\n| put | 6 → 2 |\n\nFAILED: get\n\n"
+        );
+        let rows = printed.markdown(Layout::Rows, &figures);
+        assert!(rows.contains("---|\n| put | ms | 6 | 2 = 3.00× |\n\n"), "{rows}");
+        assert!(printed.chart().unwrap().contains("3.00"));
+    }
+}

@@ -1,0 +1,66 @@
+//! The disks of members, and the distance between them. Clients are always near.
+
+use std::io;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use harness::installed;
+use integration::MemberNetwork;
+use nemesis::{Link, Weather};
+
+/// The program of `integration/clients/bench`, among the installed tools.
+pub(crate) const GO_PROGRAM: &str = "bin/client-bench";
+
+/// Where a cluster runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub(crate) enum Setting {
+    /// This machine's disk, and no distance.
+    Local,
+    /// Syncs take 2 ms longer, and a round trip takes 2 ms.
+    Zones,
+    /// Syncs take 10 ms longer.
+    SlowDisks,
+    /// A round trip takes 30 ms.
+    Regions,
+    /// A round trip takes 50 ms, and 2 % of all packets are lost.
+    BadLink,
+}
+
+impl Setting {
+    /// The text that follows the name of a load.
+    pub(crate) fn suffix(self) -> &'static str {
+        match self {
+            Self::Local => "",
+            Self::Zones => ", syncs and round trips of 2 ms",
+            Self::SlowDisks => ", syncs of 10 ms",
+            Self::Regions => ", round trips of 30 ms",
+            Self::BadLink => ", over a bad link",
+        }
+    }
+
+    /// Creates the networks of the members, if they are apart.
+    pub(crate) fn link(self, members: usize) -> io::Result<Option<Link>> {
+        let round_trip = match self {
+            Self::Local | Self::SlowDisks => return Ok(None),
+            Self::BadLink => return Link::make(members, Weather::BAD).map(Some),
+            Self::Zones => Duration::from_millis(2),
+            Self::Regions => Duration::from_millis(30),
+        };
+        let link = Link::make(members, Weather { delay: round_trip / 2, ..Weather::CALM })?;
+        link.widen()?;
+        Ok(Some(link))
+    }
+
+    /// The command that runs a member in its network and with its disk.
+    pub(crate) fn prefix(self, place: Option<&MemberNetwork>) -> Vec<String> {
+        let mut words = place.map(|place| place.prefix.clone()).unwrap_or_default();
+        let delay = match self {
+            Self::Local | Self::Regions | Self::BadLink => return words,
+            Self::Zones => "2ms",
+            Self::SlowDisks => "10ms",
+        };
+        words.push(installed(GO_PROGRAM).display().to_string());
+        words.extend(["slow-syncs", delay].map(str::to_owned));
+        words
+    }
+}

@@ -1,0 +1,162 @@
+//! What a cluster with little or no work costs a small machine.
+//!
+//! All clusters run at the same time, because they mostly sleep. Each has a file system on its own
+//! loop device. The device's counter includes the journal of ext4, and no writes of other programs.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::{ArgAction::Set, Args};
+use harness::succeed;
+use tempfile::TempDir;
+
+use crate::counts::script::{Call, Script};
+use crate::figure::{Figure, Goal};
+use crate::options::{seconds, within};
+use crate::report::Report;
+use crate::runner::{Runner, attempt};
+use crate::side::{ETCD, Side, Tested, leader_first, names, pids};
+use crate::threads::ThreadUsage;
+use crate::usage::{MIB, Usage, disk_written};
+use crate::wire::Broken;
+
+/// The loads, each with its number of Kubernetes nodes.
+const LOADS: [(&str, usize); 2] = [("idle", 0), ("leases of 5 nodes", 5)];
+
+/// Each of five kubelets updates its lease every ten seconds.
+const UPDATE_EVERY: Duration = Duration::from_secs(2);
+
+/// The members finish the work of their start in this time.
+const WARMUP: Duration = Duration::from_secs(20);
+
+/// The size of a device for each member. Its file is sparse.
+const DEVICE_BYTES: u64 = 2 << 30;
+
+const DAY_SECONDS: f64 = 86_400.0;
+
+/// Measures an idle cluster, and one with the lease updates of five Kubernetes nodes.
+///
+/// This needs root, loop devices and mkfs.ext4. An interrupted run leaves its mounts in TMPDIR.
+#[derive(Args, Debug)]
+pub struct Small {
+    #[command(flatten)]
+    tested: Tested,
+    /// The servers to compare with, as for versus.
+    #[arg(long, default_value = ETCD)]
+    reference: String,
+    /// The sizes of clusters.
+    #[arg(long, default_value = "1,3", value_delimiter = ',', action = Set)]
+    #[arg(value_parser = within(1..))]
+    members: Vec<usize>,
+    /// The duration of the measurement.
+    #[arg(long, default_value = "80", value_parser = seconds)]
+    seconds: Duration,
+}
+
+impl Small {
+    /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let sides = self.tested.after(self.reference.split(','))?;
+        let settings = format!("the mean of the members over {:?}", self.seconds);
+        let mut runner = Runner::new(Report::new(names(&sides), &settings));
+        thread::scope(|scope| {
+            let mut clusters = Vec::new();
+            for (load, nodes) in LOADS {
+                for &members in &self.members {
+                    for (server, side) in sides.iter().enumerate() {
+                        let measure = move || attempt(|| self.measure(side, members, nodes));
+                        clusters.push((load, members, server, scope.spawn(measure)));
+                    }
+                }
+            }
+            for (load, members, server, thread) in clusters {
+                (runner.members, runner.server) = (Some(members), server);
+                let figures = thread.join().expect("an attempt does not panic");
+                runner.step(load, |runner| figures.map(|figures| runner.add(load, &figures)));
+            }
+        });
+        Ok(runner.finish())
+    }
+
+    fn measure(&self, side: &Side, members: usize, nodes: usize) -> Result<[Figure; 4], Broken> {
+        // Variables are dropped in reverse order, so the members end before their device.
+        let device = LoopDevice::mount(DEVICE_BYTES * members as u64)?;
+        let mut cluster = side.start_at(&[], members, &[], |_, member| {
+            member.data_dir = device.folder.join(&member.name);
+        });
+        let (leader, pids) = (leader_first(&mut cluster).swap_remove(0), pids(&mut cluster));
+        let mut kubelets = Vec::new();
+        for _ in 0..nodes {
+            let mut script = Script::open(&leader, Call::Txn, 1)?;
+            script.add_watcher()?;
+            kubelets.push(script);
+        }
+        update_leases(&mut kubelets, &pids, WARMUP)?;
+        let (before, began) = (device.written()?, Instant::now());
+        let work = update_leases(&mut kubelets, &pids, self.seconds)?.total();
+        let member_seconds = began.elapsed().as_secs_f64() * members as f64;
+        let written = (device.written()? - before) as f64 / MIB;
+        let resident = Usage::of(&pids)?.resident_bytes as f64 / MIB;
+        Ok([
+            ("CPU seconds a day", work.cpu_seconds * DAY_SECONDS / member_seconds),
+            ("wake-ups a second", work.wake_ups / member_seconds),
+            ("resident MiB", resident / members as f64),
+            ("MiB written a day", written * DAY_SECONDS / member_seconds),
+        ]
+        .map(|(name, value)| Figure(name, value, Goal::Cost)))
+    }
+}
+
+/// Lets the kubelets take turns for some time. Returns the work of the members.
+fn update_leases(
+    kubelets: &mut [Script],
+    pids: &[u32],
+    time: Duration,
+) -> Result<ThreadUsage, Broken> {
+    let (mut usage, began) = (ThreadUsage::start(pids)?, Instant::now());
+    let mut turns = (0..kubelets.len()).cycle();
+    for step in 1..=time.div_duration_f64(UPDATE_EVERY).ceil() as u32 {
+        if let Some(next) = turns.next() {
+            kubelets[next].send_group()?;
+        }
+        thread::sleep((UPDATE_EVERY * step).saturating_sub(began.elapsed()));
+        usage.sample()?;
+    }
+    Ok(usage)
+}
+
+/// A new ext4 in a temporary file. Dropping it removes both.
+struct LoopDevice {
+    folder: PathBuf,
+    _files: TempDir,
+}
+
+impl LoopDevice {
+    fn mount(bytes: u64) -> Result<Self, Broken> {
+        let files = TempDir::with_prefix("etcdd-device-")?;
+        let (image, folder) = (files.path().join("image"), files.path().join("mounted"));
+        File::create(&image)?.set_len(bytes)?;
+        fs::create_dir(&folder)?;
+        succeed(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image));
+        // The kernel would otherwise write the tables of inodes during the measurement.
+        succeed(Command::new("mount").args(["-o", "loop,noinit_itable"]).args([&image, &folder]));
+        Ok(Self { folder, _files: files })
+    }
+
+    fn written(&self) -> Result<u64, Broken> {
+        let missing = || Broken("the kernel has no statistics of loop devices".to_owned());
+        disk_written(&self.folder)?.ok_or_else(missing)
+    }
+}
+
+impl Drop for LoopDevice {
+    fn drop(&mut self) {
+        let status = Command::new("umount").arg("--lazy").arg(&self.folder).status();
+        if !status.is_ok_and(|status| status.success()) {
+            eprintln!("cannot unmount {}", self.folder.display());
+        }
+    }
+}

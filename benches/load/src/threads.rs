@@ -1,0 +1,152 @@
+//! The CPU time of each thread. With enough cores, the busiest serial thread limits the rate.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use clap::{ArgAction::Set, Args};
+
+use crate::closed::{Amount, run};
+use crate::figure::{Figure, Goal};
+use crate::fill::fill;
+use crate::options::{seconds, within};
+use crate::pool::Pool;
+use crate::report::Report;
+use crate::request::{Load, VALUE_BYTES};
+use crate::runner::Runner;
+use crate::side::{Side, Tested, leader_first, names, pids};
+use crate::targets::loads::{CLIENTS, CONNECTIONS, KEYS};
+use crate::wire::Broken;
+
+/// The names of threads whose number grows with the cores.
+const PARALLEL: [&str; 3] = ["clients", "tokio-rt-worker", "tokio-runtime-w"];
+
+/// Threads with a smaller share of the member's CPU time are not listed.
+const SHARE_MIN: f64 = 0.01;
+
+/// Measures the CPU time of each thread of the leader for a put, under 1,000 clients.
+#[derive(Args, Debug)]
+pub struct Threads {
+    #[command(flatten)]
+    tested: Tested,
+    /// Another build of etcdd to compare with; default: none.
+    #[arg(long)]
+    reference: Option<String>,
+    /// The sizes of clusters.
+    #[arg(long, default_value = "1,3", value_delimiter = ',', action = Set)]
+    #[arg(value_parser = within(1..))]
+    members: Vec<usize>,
+    /// The duration of the puts. The engine merges files only after some seconds.
+    #[arg(long, default_value = "15", value_parser = seconds)]
+    seconds: Duration,
+}
+
+impl Threads {
+    /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let sides = self.tested.after(self.reference.as_deref())?;
+        if !sides.iter().all(|side| side.server.is_etcdd()) {
+            return Err(Broken("only the threads of etcdd have fixed tasks".to_owned()));
+        }
+        let settings = format!("{CLIENTS} clients put for {:?}; generator: wire", self.seconds);
+        let mut runner = Runner::new(Report::new(names(&sides), &settings));
+        for &members in &self.members {
+            runner.members = Some(members);
+            runner.turns("put", &sides, 1, |runner, side| self.measure(runner, side, members));
+        }
+        Ok(runner.finish())
+    }
+
+    fn measure(&self, runner: &mut Runner, side: &Side, members: usize) -> Result<(), Broken> {
+        let mut cluster = side.start(members);
+        let mut pool = Pool::open(&leader_first(&mut cluster), CONNECTIONS)?;
+        fill(&mut pool, 0, KEYS, VALUE_BYTES, &[])?;
+        let mut usage = ThreadUsage::start(&[pids(&mut cluster)[cluster.leader()]])?;
+        let amount = Amount { clients: CLIENTS, warmup: Duration::ZERO, measured: self.seconds };
+        let load = Load::Put { keys: KEYS, value_bytes: VALUE_BYTES };
+        let puts = run(&mut pool, load, amount, &[])?.require_success()?.answered_ever as f64;
+        usage.sample()?;
+        let mut busiest = 0.0_f64;
+        for (name, ThreadWork { cpu_seconds, .. }) in &usage.by_name {
+            if *cpu_seconds < SHARE_MIN * usage.total().cpu_seconds {
+                continue;
+            }
+            let is_serial = !PARALLEL.contains(&name.as_str());
+            if is_serial {
+                busiest = busiest.max(*cpu_seconds);
+            }
+            let load = format!("`{name}`{}", if is_serial { "" } else { " (parallel)" });
+            runner.add(&load, &[Figure("CPU µs for a put", cpu_seconds * 1e6 / puts, Goal::Cost)]);
+        }
+        if busiest > 0.0 {
+            runner.add("estimated bound", &[Figure("puts a second", puts / busiest, Goal::Rate)]);
+        }
+        Ok(())
+    }
+}
+
+/// The work of some threads.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ThreadWork {
+    pub(crate) cpu_seconds: f64,
+    /// Voluntary switches of context.
+    pub(crate) wake_ups: f64,
+}
+
+/// The work of the threads of some processes. The kernel forgets a thread when it ends, so its work
+/// after the last sample is missing.
+#[derive(Debug)]
+pub(crate) struct ThreadUsage {
+    pids: Vec<u32>,
+    /// The last reading of each thread, by its folder in `/proc`.
+    last: BTreeMap<PathBuf, ThreadWork>,
+    by_name: BTreeMap<String, ThreadWork>,
+}
+
+impl ThreadUsage {
+    pub(crate) fn start(pids: &[u32]) -> io::Result<Self> {
+        let mut this =
+            Self { pids: pids.to_vec(), last: BTreeMap::new(), by_name: BTreeMap::new() };
+        this.sample()?;
+        this.by_name.clear();
+        Ok(this)
+    }
+
+    /// Adds the work since the last sample.
+    pub(crate) fn sample(&mut self) -> io::Result<()> {
+        for pid in &self.pids {
+            for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
+                let folder = entry?.path();
+                let Some((name, now)) = read_thread(&folder) else { continue };
+                let before = self.last.insert(folder, now).unwrap_or_default();
+                let sum = self.by_name.entry(name).or_default();
+                sum.cpu_seconds += now.cpu_seconds - before.cpu_seconds;
+                sum.wake_ups += now.wake_ups - before.wake_ups;
+            }
+        }
+        if self.last.is_empty() {
+            return Err(io::Error::other("the kernel has no statistics of threads (schedstat)"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn total(&self) -> ThreadWork {
+        ThreadWork {
+            cpu_seconds: self.by_name.values().map(|work| work.cpu_seconds).sum(),
+            wake_ups: self.by_name.values().map(|work| work.wake_ups).sum(),
+        }
+    }
+}
+
+/// The name of a thread without its number, and its work. `None` if the thread has ended.
+fn read_thread(folder: &Path) -> Option<(String, ThreadWork)> {
+    let read = |name| fs::read_to_string(folder.join(name)).ok();
+    let status = read("status")?;
+    let field = |name| status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
+    let cpu_seconds = read("schedstat")?.split(' ').next()?.parse::<f64>().ok()? / 1e9;
+    let wake_ups = field("voluntary_ctxt_switches:")?.parse().ok()?;
+    let name = field("Name:")?;
+    let numbered = name.rsplit_once('-').filter(|(_, id)| u64::from_str_radix(id, 16).is_ok());
+    Some((numbered.map_or(name, |(name, _)| name).to_owned(), ThreadWork { cpu_seconds, wake_ups }))
+}
