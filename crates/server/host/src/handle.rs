@@ -537,6 +537,7 @@ impl Handle {
     ///
     /// The member then finishes the work that it has accepted, and makes it durable. When this
     /// returns, the engine and the log can be opened again, even if clones of this handle remain.
+    /// The member has also dropped its transport.
     ///
     /// Returns why the member ended. If it had failed before, that is the earlier reason.
     pub async fn stop(&self) -> Ending {

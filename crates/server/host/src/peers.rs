@@ -7,6 +7,7 @@ mod questions;
 mod snapshots;
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub(crate) struct Peers {
     latest: Arc<Latest>,
     ids: Arc<Ids>,
     routes: Mutex<Routes>,
+    /// Has a receiver until the transport is dropped.
+    in_use: watch::Sender<()>,
     /// Changes whenever a peer may have connected or disconnected.
     connections: watch::Sender<()>,
     /// Calls to other members that wait for an answer.
@@ -56,10 +59,24 @@ pub(crate) enum SnapshotPurpose {
     Repair(oneshot::Sender<bool>),
 }
 
+/// The transport, with a guard that is dropped after it.
+pub(crate) struct SharedTransport {
+    transport: Arc<dyn Transport>,
+    _in_use: watch::Receiver<()>,
+}
+
+impl Deref for SharedTransport {
+    type Target = dyn Transport;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.transport
+    }
+}
+
 #[derive(Default)]
 struct Routes {
     /// `None` before the member has started, and once it has stopped.
-    transport: Option<Arc<dyn Transport>>,
+    transport: Option<Arc<SharedTransport>>,
     /// Every peer that was named and not removed. One that is missing in the applied list of
     /// members stays: it may be in a later list that this member has not applied yet.
     peers: BTreeMap<NodeId, Peer>,
@@ -75,6 +92,7 @@ impl Peers {
             latest,
             ids,
             routes: Mutex::default(),
+            in_use: watch::Sender::new(()),
             connections: watch::Sender::new(()),
             calls: Waiters::new(),
             snapshots: Mutex::default(),
@@ -83,8 +101,8 @@ impl Peers {
         }
     }
 
-    /// The transport, while the member runs.
-    pub(crate) fn transport(&self) -> Option<Arc<dyn Transport>> {
+    /// The transport, while the member runs. A stop waits for it, so no `await` may hold it.
+    pub(crate) fn transport(&self) -> Option<Arc<SharedTransport>> {
         self.routes.lock().transport.clone()
     }
 
@@ -94,7 +112,8 @@ impl Peers {
         let mut routes = self.routes.lock();
         peers.iter().for_each(|peer| self.log(None, peer));
         routes.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
-        routes.transport = Some(transport);
+        routes.transport =
+            Some(Arc::new(SharedTransport { transport, _in_use: self.in_use.subscribe() }));
         self.set_standing(&mut routes, standing);
         routes.announce();
     }
@@ -105,6 +124,11 @@ impl Peers {
         let transport = self.routes.lock().transport.take();
         drop(transport);
         self.note_connection_change();
+    }
+
+    /// After [`disconnect`](Self::disconnect), waits until no thread has the transport.
+    pub(crate) async fn released(&self) {
+        self.in_use.closed().await;
     }
 
     /// Whether the cluster is open for etcd.

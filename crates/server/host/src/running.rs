@@ -106,6 +106,7 @@ impl Teardown {
         if let Some(task) = self.checkpoints_task {
             drop(task.await);
         }
+        self.peers.released().await;
         self.reads.close().await;
         self.hashes.close().await;
         // On a thread for blocking calls, because closing may write files.

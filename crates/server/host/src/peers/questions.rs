@@ -65,6 +65,7 @@ impl Peers {
             Some(token) => transport.call_with_token(to, call, request, token),
             None => transport.call(to, call, request),
         }
+        drop(transport);
         let answer = answered.await.map_err(|_| Error::Stopped);
         drop(asking);
         answer

@@ -1,6 +1,8 @@
 //! Failing disks, members that must not continue, and a peer that must not stop the others.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 
 use backend::{Fault, MemBackend, Table};
 use bytes::Bytes;
@@ -12,6 +14,7 @@ use state::Published;
 use tokio::sync::mpsc::unbounded_channel;
 use transport::{Lane, Peer, Transport};
 use units::{EntryKind, NodeId};
+use upkeep::question::Question;
 
 use crate::strangers::Recorder;
 use crate::world::{CLUSTER, World, local, poll, put, read, urls, within, write};
@@ -152,4 +155,17 @@ async fn a_malformed_proposal_of_a_peer_stops_no_member() {
     world.start(broken);
     write(world.member(broken), "d", "1").await;
     world.assert_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unfinished_question_does_not_keep_the_transport_of_a_stopped_member() {
+    let (mut world, one) = (World::new(2), NodeId(1));
+    let (member, mut context) = (world.member(one).clone(), Context::from_waker(Waker::noop()));
+    let mut asking = pin!(member.ask(NodeId(2), Question::Probe(())));
+    while asking.as_mut().poll(&mut context).is_ready() {
+        asking.set(member.ask(NodeId(2), Question::Probe(())));
+    }
+    world.stop(one).await;
+    // The network refuses a member whose former transport exists.
+    world.start(one);
 }
