@@ -6,7 +6,7 @@
 //! `ctr images import`. Neither program is needed to create it.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -162,7 +162,8 @@ fn fill(root: &Path, programs: &Programs) -> Result<(), String> {
             copy(&library, &programs.architecture.root(), root, 0o755)?;
         }
     }
-    Ok(())
+    // The commands that the programs print have this name.
+    symlink("etcd", binaries.join("etcdd")).map_err(|error| failed("linking in", &binaries, &error))
 }
 
 /// Copies a file below `from` to the same path below the root of the image.

@@ -2,6 +2,7 @@
 //!
 //! Each step can be repeated, and the member's configuration is written last.
 
+mod force;
 mod init;
 mod join;
 mod launch;
@@ -45,6 +46,10 @@ pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
     let usage = usage(&vec![&PROGRAM, command]);
     let outcome = match (Parsed::new(command.flags).read(&words), &command.does) {
         (Ok(flags), CommandAction::Run(run)) => run(&flags),
+        (Err(FlagError::Wrong(why)), _) if why.starts_with("unknown flag") => {
+            let hint = format!("flags of the member follow `--`; see `etcdd {name} --help`");
+            Err(Failure::new(Exit::Error, format!("{why}; {hint}")))
+        }
         (Err(FlagError::Wrong(why)), _) => {
             Err(Failure { usage: Some(usage), ..Failure::new(Exit::Error, why) })
         }
@@ -60,7 +65,10 @@ fn prepare_and_start(
     let run = || {
         let site = site::Site::new(flags)?;
         let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
-        runtime.block_on(prepare(&site))?;
+        match force::is_requested(&site) {
+            true => runtime.block_on(force::run(&site))?,
+            false => runtime.block_on(prepare(&site))?,
+        }
         drop(runtime);
         launch::start(&site)
     };

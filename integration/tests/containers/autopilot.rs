@@ -196,9 +196,9 @@ fn lose_all_disks_and_restore(machines: &mut Machines) {
     eventually(PATIENCE, "a lasting revocation", || is_refused(&former, "revoked"));
 }
 
-/// The command `init` or `join`. In the image, the program has etcd's name.
+/// The command `init` or `join`.
 fn setup(verb: &str, name: &str, rest: &str) -> String {
-    format!("etcd {verb} --address={name} --dir=/disk/machine --data-dir=/disk/data {rest}")
+    format!("etcdd {verb} --address={name} --dir=/disk/machine --data-dir=/disk/data {rest}")
 }
 
 /// Starts machines. Their command is the same at each start.

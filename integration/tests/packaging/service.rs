@@ -41,7 +41,10 @@ impl Unit {
             values.map(str::to_owned).collect()
         };
         assert_eq!(all("Type"), ["notify"]);
-        assert_eq!(all("EnvironmentFile"), ["-/etc/etcdd/etcdd.conf"]);
+        assert_eq!(
+            all("EnvironmentFile"),
+            ["-/etc/etcdd/etcdd.conf", "-/etc/etcdd/machine/etcdd.conf"]
+        );
         let [command] = all("ExecStart").try_into().expect("the unit has one command");
         let settings = fs::read_to_string(configuration).expect("the configuration can be read");
         let settings = settings.lines().map(str::to_owned).filter(|line| !line.starts_with('#'));

@@ -118,17 +118,13 @@ fn status(call: &Call) -> Result<(), Failure> {
         [format!("{:x}", member.id), member.name.clone(), role.to_owned(), state.to_owned()]
     };
     let mut rows = Vec::from_iter(members.iter().map(row));
-    let absent = registry
-        .machines
-        .iter()
-        .filter(|it| !it.is_revoked && registry.replaced.contains(&it.member));
+    let absent = registry.machines.iter().filter(|it| !it.is_revoked);
     for machine in absent.filter(|it| members.iter().all(|member| member.id != it.member)) {
-        rows.push([
-            format!("{:x}", machine.member),
-            machine.name.clone(),
-            "none".into(),
-            "may return".into(),
-        ]);
+        let (id, state) = match registry.replaced.contains(&machine.member) {
+            true => (format!("{:x}", machine.member), "may return"),
+            false => (format!("{:.16}", machine.hash), "absent"),
+        };
+        rows.push([id, machine.name.clone(), "none".into(), state.into()]);
     }
     let (table, listed) = tabulate(["ID", "NAME", "ROLE", "STATE"], &rows);
     let (voters, next) = (voters(&members), next(&registry, &members));
@@ -144,12 +140,18 @@ fn status(call: &Call) -> Result<(), Failure> {
 fn next(registry: &Registry, members: &[MemberStatus]) -> &'static str {
     let has = |meets: fn(&MemberStatus) -> bool| members.iter().any(meets);
     let has_replica = has(|member| !member.is_voter && member.answers);
+    let wanted = members.iter().filter(|member| registry.wants(&member.name)).count();
     if !has(|member| member.is_leader) {
         "start a majority of the voters; the autopilot does nothing without a quorum"
     } else if has(|member| member.answers && !member.has_autopilot) {
         "restart each member with --autopilot"
+    } else if registry.voters == 0 && has(|member| !member.answers) {
+        "start or remove the silent member; otherwise the autopilot begins after \
+         --autopilot-replace-after, if `etcdctl upgrade status` is done"
     } else if registry.voters == 0 {
-        "the autopilot begins when all members answer, and `etcdctl upgrade status` is done"
+        "the autopilot begins after `etcdctl migrate finish` or `etcdctl upgrade finish`"
+    } else if !registry.names.is_empty() && wanted < registry.voters as usize {
+        "too few members have the wanted names; start them, or correct `autopilot set --members`"
     } else if has_surplus(registry, members) {
         "surplus members leave, as far as the quorum allows"
     } else if has(|member| member.is_voter && !member.answers) {

@@ -5,7 +5,7 @@
 //! founders, so its member never founds another cluster after a lost disk.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use autopilot::{Heritage, Pilot, VOTERS_MAX, backups, enrolment};
 use backup::Manifest;
@@ -55,6 +55,9 @@ const RESTORED: &str = "restored";
 /// The life of the first token. It covers a working day with a break.
 const TOKEN_LIFE: Duration = Duration::from_secs(24 * 3_600);
 
+/// The cluster of a younger backup may still run. This is twelve times the default interval.
+const RECENT: Duration = Duration::from_secs(3_600);
+
 /// The backup that is restored.
 struct Source {
     config: BackupConfig,
@@ -82,6 +85,18 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let config = site::parse(&site.member_flags(&credential, &shared)?)?;
     let source = examine_backups(site, &config, &target).await?;
     let authorities = choose_authorities(site, source.as_ref()).await?;
+    match launch::check_target(site, &config).await {
+        Err(why) if source.is_some() => eprintln!("Warning: {why}"),
+        checked => checked?,
+    }
+    if let Some(source) = &source {
+        check_takeover(site, source, &credential)?;
+        // A member that waits keeps running if another machine restores, and then joins that one.
+        if !launch::has_unit(site) || !site.configuration().exists() {
+            site::check_reachable(&credential).await?;
+        }
+        reserve(&config, source, &credential).await?;
+    }
     if site.configuration().exists() {
         launch::stop_unit(site)?;
     }
@@ -138,10 +153,14 @@ async fn examine_backups(
         return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
     };
     if config.target != target && !site.has_data() && backups::has_any(&config).await? {
-        let target = &config.target;
-        return Err(format!(
-            "{target} has backups; continue from them with --restore, or choose another target"
-        ));
+        let advice = match target {
+            "" => "continue from them with --restore, or choose another target",
+            _ => {
+                "the restored cluster cannot continue them; compare both with `etcdctl backup \
+                  list`, and name the restored or an empty target in `-- --backup-target=TARGET`"
+            }
+        };
+        return Err(format!("{} has backups; {advice}", config.target));
     }
     if target.is_empty() {
         return Ok(None);
@@ -196,6 +215,35 @@ async fn choose_authorities(
             "the cluster still works at {url}; use `etcdd join`, or stop all its members first"
         )),
         _ => Ok(authorities),
+    }
+}
+
+/// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
+fn check_takeover(site: &Site<'_>, source: &Source, own: &Credential) -> Result<(), String> {
+    let is_former = site.configuration().exists()
+        || source.heritage.iter().any(|it| it.peers.contains(&own.peer_url));
+    let is_old = SystemTime::from(source.backup.time).elapsed().is_ok_and(|age| age > RECENT);
+    if is_former || is_old || site.given.contains_key("backup-target") {
+        return Ok(());
+    }
+    Err(format!(
+        "the newest backup is recent, so its cluster may still run; if that is lost, add `-- \
+         --backup-target={}` to continue its backups; for a rehearsal, name another target",
+        quoted(&source.config.target)?
+    ))
+}
+
+/// Lets only one machine restore a backup. Each one would found a cluster of its own.
+async fn reserve(config: &Config, source: &Source, own: &Credential) -> Result<(), String> {
+    let store = backups::open(config.cluster.autopilot.backups.as_ref().unwrap_or(&source.config))?;
+    match store.reserve_restore(&source.backup, &own.peer_url).await {
+        Ok(None) => Ok(()),
+        Ok(Some((first, file))) => Err(format!(
+            "{first} restores this backup, and only one machine may; run `etcdd join` here, or \
+             delete {file} if that machine is gone for good"
+        )),
+        // A target that is full or read-only must not prevent a restore.
+        Err(error) => say(&format!("Make sure that no other machine restores: {error}")),
     }
 }
 
@@ -265,6 +313,12 @@ fn report(
         Some(Manifest { number, time, .. }) => format!("Restored backup {number} of {time:.0}"),
         None => "Founded a cluster".to_owned(),
     };
+    if source.is_some() {
+        say(
+            "Former machines may have newer data. Before one joins, stop its member, and move its \
+             data directory away.",
+        )?;
+    }
     let argument = match site.flags.string("token-file") {
         "" => quoted(token)?,
         path => {

@@ -5,10 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use autopilot::enrolment::{self, EnrolmentError};
+use autopilot::lineage;
 use cmdline::flags::{Flag, FlagType};
 use pki::{MachineDir, Token};
 use tokio::time::{Instant, sleep};
 
+use super::launch;
 use super::site::{self, MemberFlags, Site, say};
 
 pub(super) static FLAGS: [Flag; 8] = [
@@ -72,7 +74,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     directory.set_credential(Some(&credential))?;
     let peers = [&[peer], &token.peers[..]].concat();
     let shared = patiently(deadline, async || {
-        enrolment::apply(directory, &peers, Some(&token.secret)).await
+        enrolment::apply(directory, &site.data_dir, &peers, Some(&token.secret)).await
     })
     .await;
     if matches!(shared, Err(EnrolmentError::Refused(_) | EnrolmentError::Revoked)) {
@@ -83,7 +85,10 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         }
     }
     let flags = site.member_flags(&credential, &shared.map_err(described)?)?;
-    site::parse(&flags)?;
+    // The cluster may need this member while the target is down.
+    if let Err(why) = launch::check_target(site, &site::parse(&flags)?).await {
+        eprintln!("Warning: {why}");
+    }
     site.write_configuration(&flags)?;
     say(&format!(
         "This machine joins as {} at {}. `etcdctl autopilot status` shows when it votes.",
@@ -95,13 +100,20 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
 /// even if no other one answers, because they may need its vote.
 async fn refresh(site: &Site<'_>, token: &Token) -> Result<(), String> {
     let credential = site.credential(None)?;
+    lineage::check_same(&site.directory, &site.data_dir, &token.peers).await?;
     if !site.has_data() || site::bind(&credential).is_ok() {
-        match enrolment::apply(&site.directory, &token.peers, Some(&token.secret)).await {
+        match enrolment::apply(&site.directory, &site.data_dir, &token.peers, Some(&token.secret))
+            .await
+        {
             Ok(_) => {}
             Err(EnrolmentError::Unavailable(why)) => say(&format!("No member answers: {why}"))?,
+            Err(EnrolmentError::Refused(why)) if site.has_data() => eprintln!("Warning: {why}"),
             Err(refused) => {
                 let paths = [&site.directory.0, &site.data_dir].map(|it| it.display().to_string());
-                return Err(format!("{refused}; to join anew, move {} away", paths.join(" and ")));
+                let paths = paths.join(" and ");
+                return Err(format!(
+                    "{refused}; to join anew, stop the member, and move {paths} away"
+                ));
             }
         }
     }

@@ -3,13 +3,15 @@
 use std::env;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal};
-use std::os::unix::fs::{OpenOptionsExt, chown, lchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown, lchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use autopilot::backups;
+use member::Config;
 use nix::libc::O_NOFOLLOW;
-use nix::unistd::{User, geteuid};
+use nix::unistd::{Gid, Group, User, geteuid};
 
 use super::site::{self, START, Site, say};
 
@@ -52,12 +54,35 @@ pub(super) fn stop_unit(site: &Site<'_>) -> Result<(), String> {
     if has_unit(site) { systemctl(&["stop"]) } else { Ok(()) }
 }
 
+/// Checks that the member will be able to save backups, if its target is a directory.
+pub(super) async fn check_target(site: &Site<'_>, config: &Config) -> Result<(), String> {
+    let backups = config.cluster.autopilot.backups.as_ref();
+    let Some(backups) = backups.filter(|it| !it.target.contains("://")) else { return Ok(()) };
+    let (target, unusable) = (&backups.target, |why| format!("--backup-target is unusable: {why}"));
+    backups::has_any(backups).await.map_err(unusable)?;
+    let (mut probe, mut uid) = (Command::new("test"), geteuid());
+    if let (Some(user), Ok(about)) = (service_user(site)?, fs::metadata(target)) {
+        let group = Group::from_gid(Gid::from_raw(about.gid())).ok().flatten();
+        let gid = group.filter(|it| it.mem.contains(&user.name)).map_or(user.gid, |it| it.gid);
+        uid = user.uid;
+        probe.uid(uid.as_raw()).gid(gid.as_raw());
+    }
+    // The image has no such program.
+    if probe.args(["-w", target]).status().is_ok_and(|status| !status.success()) {
+        return Err(unusable(format!(
+            "the member's user, with the ID {uid}, cannot write to {target}; it needs the same ID \
+             on all machines"
+        )));
+    }
+    Ok(())
+}
+
 /// A word for a command that the operator pastes.
 pub(super) fn quoted(word: &str) -> Result<String, String> {
     Ok(shlex::try_quote(word).map_err(|error| error.to_string())?.into_owned())
 }
 
-fn has_unit(site: &Site<'_>) -> bool {
+pub(super) fn has_unit(site: &Site<'_>) -> bool {
     site.is_of_system() && Path::new("/run/systemd/system").exists() && systemctl(&["cat"]).is_ok()
 }
 
@@ -67,13 +92,17 @@ fn systemctl(arguments: &[&str]) -> Result<(), String> {
     ran.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&ran.stderr).into())
 }
 
-/// Gives the files to the user of the unit, if that exists. Its member renews the certificates.
-fn hand_over(site: &Site<'_>) -> Result<Option<User>, String> {
+/// The user as which the member runs, if that is not the present one.
+fn service_user(site: &Site<'_>) -> Result<Option<User>, String> {
     if !site.is_of_system() || !geteuid().is_root() {
         return Ok(None);
     }
-    let found = User::from_name(SERVICE).map_err(|error| format!("cannot read users: {error}"))?;
-    let Some(user) = found else { return Ok(None) };
+    User::from_name(SERVICE).map_err(|error| format!("cannot read users: {error}"))
+}
+
+/// Gives the files to the user of the unit, if that exists. Its member renews the certificates.
+fn hand_over(site: &Site<'_>) -> Result<Option<User>, String> {
+    let Some(user) = service_user(site)? else { return Ok(None) };
     pki::make_directory(&site.data_dir)?;
     // Only the member's folder is handed over as a whole, because the disk may have other files.
     let given = chown(&site.data_dir, Some(user.uid.as_raw()), Some(user.gid.as_raw()));

@@ -123,12 +123,18 @@ impl<'a> Site<'a> {
     pub(super) fn check_no_data(&self) -> Result<(), String> {
         let folders = ["member", "member.replaced"].map(|name| self.data_dir.join(name));
         let Some(found) = folders.iter().find(|folder| folder.exists()) else { return Ok(()) };
-        Err(format!("{} has the data of a member; move it away first", found.display()))
+        let how = if self.is_of_system() { " (`systemctl stop etcdd`)" } else { "" };
+        let path = found.display();
+        Err(format!("{path} has the data of a member; stop that member{how}, and move it away"))
     }
 
     /// Tells the operator that a repeated command changes nothing.
     pub(super) fn report_set_up(&self) -> Result<(), String> {
         let (credential, path) = (self.credential(None)?, self.configuration());
+        let stored = self.stored()?;
+        for name in self.given.keys().filter(|name| stored.get(*name) != self.given.get(*name)) {
+            eprintln!("Warning: --{name} is ignored; set it in {}", path.display());
+        }
         say(&format!(
             "This machine is already set up as {}, and nothing was changed. Its flags are in {}.",
             credential.name,
@@ -247,7 +253,9 @@ pub(super) fn parse(flags: &MemberFlags) -> Result<Config, String> {
 pub(super) fn bind(credential: &Credential) -> Result<Vec<TcpListener>, String> {
     let bind = |address: SocketAddr| {
         let why = |error| {
-            format!("cannot listen on {address}: {error}; stop that program, or set --port")
+            format!(
+                "cannot listen on {address}: {error}; stop that member or program, or set --port"
+            )
         };
         TcpListener::bind(address).map_err(why)
     };

@@ -2,8 +2,9 @@
 
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{ErrorKind, Read};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -17,6 +18,9 @@ use crate::pending::{PendingFile, sync_parent};
 /// A manifest contains one key, with up to four characters for each byte. This limit allows the
 /// largest requests that etcd recommends, 10 MiB.
 pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
+
+/// The pauses between attempts to reserve a restore. Another machine syncs its file in their sum.
+const RESERVE_PAUSES: [Duration; 20] = [Duration::from_millis(250); 20];
 
 /// A directory, or a prefix in a bucket.
 pub struct Store {
@@ -67,6 +71,30 @@ impl Store {
     pub fn authorities(&self, backup: &Manifest) -> Result<String, Error> {
         let Some(encryption) = &backup.encryption else { return Ok(String::new()) };
         self.identities.unseal(&encryption.authorities).map_err(|error| undecrypted(backup, &error))
+    }
+
+    /// Records that `owner` founds a cluster from this backup. If another one has come first,
+    /// returns that owner and the address of its record.
+    pub async fn reserve_restore(
+        &self,
+        backup: &Manifest,
+        owner: &str,
+    ) -> Result<Option<(String, String)>, Error> {
+        let name = format!("restore-{}-{:.12}", backup.number, backup.sha256);
+        let (mut pauses, mut failure) = (RESERVE_PAUSES.into_iter(), None);
+        loop {
+            match (self.read(&name).await, pauses.next()) {
+                (Ok(first), _) if first == owner.as_bytes() => return Ok(None),
+                (Ok(first), _) => {
+                    return Ok(Some((first.escape_ascii().to_string(), self.describe(&name))));
+                }
+                (Err(error), None) => return Err(failure.unwrap_or(error)),
+                (Err(_), Some(pause)) => {
+                    failure = self.create(&name, owner.into()).await.err();
+                    tokio::time::sleep(pause).await;
+                }
+            }
+        }
     }
 
     fn at(location: StoreLocation) -> Self {
@@ -132,7 +160,7 @@ impl Store {
     pub(crate) async fn create(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
         match &self.location {
             StoreLocation::Directory(path) => {
-                let file = PendingFile::beside(&path.join(name))?;
+                let file = pending(path, name)?;
                 file.append(&bytes)?;
                 file.publish(&path.join(name))
             }
@@ -149,7 +177,7 @@ impl Store {
         }
         // An attempt that was killed, or the operator, may just have created the directory.
         home::sync_ancestors(path).map_err(Error::file("fsync the path of", path))?;
-        PendingFile::beside(&path.join("backup-next"))
+        pending(path, "backup-next")
     }
 
     /// Stores a file from [`stage`](Self::stage) as the data of a backup.
@@ -219,6 +247,18 @@ impl Store {
             StoreLocation::Bucket(bucket) => bucket.delete(name).await,
         }
     }
+}
+
+/// A file of root goes to the owner of the directory, whose next backup must read it.
+fn pending(directory: &Path, name: &str) -> Result<PendingFile, Error> {
+    let file = PendingFile::beside(&directory.join(name))?;
+    if let (Ok(own), Ok(parent)) = (file.file().metadata(), directory.metadata())
+        && own.uid() == 0
+    {
+        // Some file systems have no owners, and the backup is sound without one.
+        drop(fchown(file.file(), Some(parent.uid()), None));
+    }
+    Ok(file)
 }
 
 fn undecrypted(backup: &Manifest, error: &std::io::Error) -> Error {

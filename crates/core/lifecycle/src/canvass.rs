@@ -94,6 +94,12 @@ pub(crate) enum Course {
 }
 
 impl Canvass {
+    /// Whether a quorum of this member's cluster says that it is no member.
+    #[must_use]
+    pub fn excludes(&self, own: Identity) -> bool {
+        matches!(self.decide(Holding::Log(own)), Course::Retire | Course::SetAside)
+    }
+
     pub(crate) fn decide(&self, holding: Holding) -> Course {
         let current = || self.running().filter(|(_, report)| report.has_quorum);
         let Some((address, report)) = current().max_by_key(|(_, report)| report.admits) else {
@@ -176,6 +182,9 @@ impl Canvass {
             Some(first) if holding == Holding::Nothing && !self.has_seen_data() => {
                 format!("{first} to found the cluster, when all machines are empty")
             }
+            _ if self.running().next().is_some() => "a cluster with a quorum; if that is lost for \
+                good, use --force-new-cluster on one member with data, or restore a backup"
+                .into(),
             _ => "a cluster with a quorum; if that is lost for good, restore a backup".into(),
         };
         format!("{what}: {}", self.answers.iter().map(describe).collect::<Vec<_>>().join("; "))

@@ -98,6 +98,8 @@ pub enum Event {
         ticket: Ticket,
         /// The change.
         change: ConfChange,
+        /// If given, the change is refused unless this member is the leader of this term.
+        by_leader_of: Option<Term>,
     },
     /// Requests a linearizable read. The answer is [`Effect::ReadDone`](crate::Effect::ReadDone) or
     /// [`Effect::Refused`](crate::Effect::Refused).

@@ -201,11 +201,11 @@ impl Node {
                 let payload = Payload::Command(command);
                 self.enqueue(Proposal { ticket, payload, urgency, term });
             }
-            Event::ProposeChange { ticket, mut change } => {
+            Event::ProposeChange { ticket, mut change, by_leader_of: term } => {
                 change.id = ticket.0;
                 let payload = Payload::Change(encode_change(&change));
                 let urgency = Urgency::Ordinary;
-                self.enqueue(Proposal { ticket, payload, urgency, term: None });
+                self.enqueue(Proposal { ticket, payload, urgency, term });
             }
             Event::Read { ticket } => {
                 if !self.reads.push(ticket) {

@@ -54,6 +54,8 @@ pub struct SteeringConfig {
     pub replace_after: Option<Duration>,
     /// The healthy voter with the highest value leads.
     pub priority: i64,
+    /// Whether the member has a target for backups.
+    pub saves_backups: bool,
 }
 
 /// The pauses between the leader's checks of the cluster. `None` disables a check.

@@ -89,8 +89,8 @@ pub enum Task {
     LeaveService(String),
     /// Wait until the published state contains every write that is complete.
     Linearize,
-    /// Make this learner a voter, as if an operator had requested it.
-    Promote(NodeId),
+    /// Make this learner a voter, if this member still leads in this term.
+    Promote(NodeId, Term),
     /// Propose a command, and wait until it is applied, or until the request timeout has passed.
     Propose {
         /// The command.
@@ -109,8 +109,8 @@ pub enum Task {
         /// The header of the copy.
         header: Bytes,
     },
-    /// Remove this member if that is safe, and if this one still leads.
-    Remove(NodeId),
+    /// Remove this member if that is safe, and if this one still leads in this term.
+    Remove(NodeId, Term),
     /// With the state machine's owner: apply the log to the copy up to the applied index, and
     /// replace the engine's content with it, atomically and durably.
     Replace,

@@ -107,9 +107,9 @@ impl Promotion {
                     Phase::Choosing
                 }
             }),
-            Phase::ProbingAgain(id, task) => Ok(match io.answer(task)? {
-                Ok(_) if steering.may_promote(facts, id) => {
-                    Phase::Promoting(id, io.run(Task::Promote(id)))
+            Phase::ProbingAgain(id, task) => Ok(match (io.answer(task)?, facts.leading) {
+                (Ok(_), Some(term)) if steering.may_promote(facts, id) => {
+                    Phase::Promoting(id, io.run(Task::Promote(id, term)))
                 }
                 _ => Phase::Choosing,
             }),

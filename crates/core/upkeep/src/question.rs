@@ -158,6 +158,9 @@ pub struct Candidacy {
     /// Whether it does not claim the leadership, because it has just lost it.
     #[prost(bool, tag = "4")]
     pub yields: bool,
+    /// Whether it has a target for backups.
+    #[prost(bool, tag = "5")]
+    pub saves_backups: bool,
 }
 
 /// The answer to [`Question::Probe`].

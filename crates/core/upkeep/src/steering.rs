@@ -63,6 +63,7 @@ pub(crate) fn candidacy(io: &Io, facts: &Facts) -> Candidacy {
         has_autopilot: facts.replace_after().is_some(),
         is_replica: facts.introduction.is_replica,
         priority: facts.introduction.steering.unwrap_or_default().priority,
+        saves_backups: facts.introduction.steering.unwrap_or_default().saves_backups,
         yields: facts.is_in_repair || facts.led_until.is_some_and(|end| io.now < end + YIELDS_FOR),
     }
 }
@@ -166,7 +167,7 @@ impl Steering {
             }
             Step::Remove(id) => {
                 warn!("member" = facts.called(id), "reason" = %reason, "removing a member");
-                (io.run(Task::Remove(id)), Some(Incident::Removed(id)))
+                (io.run(Task::Remove(id, term)), Some(Incident::Removed(id)))
             }
             Step::Transfer(id) => {
                 info!("to" = facts.called(id), "reason" = %reason, "moving the leadership");

@@ -125,6 +125,8 @@ impl MachineDir {
     pub const CONFIGURATION: &str = "etcdd.conf";
     /// The variables of `etcdctl`.
     pub const ETCDCTL: &str = "etcdctl.env";
+    /// The directory in which the cluster is known to have backups.
+    pub const USED_TARGET: &str = "backup-target";
     /// The directory that the packaged unit reads.
     pub const OF_SYSTEM: &str = "/etc/etcdd/machine";
 
@@ -167,6 +169,11 @@ impl MachineDir {
         KEYS.iter().all(|name| self.file(name).exists())
     }
 
+    /// Deletes the keys of the authorities.
+    pub fn delete_keys(&self) -> Result<(), Error> {
+        KEYS.iter().try_for_each(|name| self.set(name, None))
+    }
+
     /// The authorities, if the machine [can sign](Self::can_sign).
     pub fn authorities(&self) -> Result<Authorities, Error> {
         let authority = |at: usize| -> Result<_, Error> {
@@ -200,13 +207,14 @@ impl MachineDir {
         self.install(&keys, &authorities.issue(&self.credential()?, &keys.public(), life)?)
     }
 
-    /// The time until half of a certificate's life is over. A damaged one is due at once.
+    /// The time until half of a certificate's life is over, or half of `life` if that is shorter.
+    /// A damaged one is due at once.
     #[must_use]
-    pub fn until_renewal(&self) -> Duration {
+    pub fn until_renewal(&self, life: Duration) -> Duration {
         let left = |path: &Path| {
             let written = path.metadata().ok()?.modified().ok()?;
             let expires = tls::Expiry::of_file(path).ok()?.first()?.not_after;
-            (written + expires.duration_since(written).ok()? / 2)
+            (written + expires.duration_since(written).ok()?.min(life) / 2)
                 .duration_since(SystemTime::now())
                 .ok()
         };

@@ -55,7 +55,7 @@ impl Cluster {
     ) -> Result<MemberRemoveResponse, Status> {
         let id = NodeId(request.id);
         let members = match self.forbid_return(id).await? {
-            Some(members) if members.removed.contains(&id) => members,
+            Some(members) if !members.current.contains_key(&id) => members,
             _ => self.change(MemberChange::Remove { id }).await?,
         };
         let header = Some(self.shared.header_without_revision());
@@ -99,14 +99,25 @@ impl Cluster {
         Ok(MemberPromoteResponse { header, members: listed(&members) })
     }
 
-    /// Keeps out a member that the autopilot has replaced. Returns the members if it is such a one.
+    /// Keeps out a member that the autopilot has replaced, or a machine without a member, whose ID
+    /// begins its hash. Returns the members if it is such a one.
     async fn forbid_return(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
         let handle = &self.shared.handle;
-        if !handle.peek(|state| state.registry().replaced.contains(&id.0)) {
+        let digits = format!("{:016x}", id.0);
+        let registry = handle.peek(|state| Arc::clone(state.registry()));
+        if !registry.replaced.contains(&id.0)
+            && !registry.machines.iter().any(|machine| machine.hash.starts_with(&digits))
+        {
             return Ok(None);
         }
         let changed = handle.change_registry(|registry, members| {
             registry.replaced.retain(|replaced| *replaced != id.0);
+            for machine in registry.machines.iter_mut().filter(|it| it.hash.starts_with(&digits)) {
+                if members.current.contains_key(&NodeId(machine.member)) {
+                    return Ok(None);
+                }
+                machine.is_revoked = true;
+            }
             Ok(Some(Arc::clone(members)))
         });
         changed.await.map_err(error::of_host)?

@@ -3,6 +3,7 @@
 //! The functions of the crate `backup` block on files, and a target can hang. So they run on
 //! threads of their own, and no request and no stop waits for them.
 
+mod mounts;
 mod restore;
 mod schedule;
 mod target;

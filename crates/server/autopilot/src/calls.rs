@@ -9,7 +9,7 @@ use proto::{autopilotpb as pb, message};
 use services::{Autopilot, Caller, async_trait};
 use state::Level;
 use tonic::Status;
-use tracing::info;
+use tracing::{info, warn};
 use units::NodeId;
 use upkeep::question::{Answer, Question};
 
@@ -197,6 +197,10 @@ impl Autopilot for Pilot {
             named.await?;
         }
         let authorities = match request.wants_authorities && self.machine_dir().is_ok() {
+            true if self.is_voter() && !self.machine_dir()?.can_sign() => {
+                warn!("saving a backup without the authorities, whose keys this voter lacks");
+                String::new()
+            }
             true => json(&Heritage { authorities: self.authorities()?, peers: self.peer_urls() }),
             false => String::new(),
         };

@@ -12,7 +12,12 @@ use tonic::Status;
 use tracing::{info, warn};
 
 use crate::enrolment::{self, EnrolmentError};
+use crate::lineage::Lineage;
 use crate::pilot::Pilot;
+
+/// What to do if no running machine has the keys of the authorities.
+pub const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; if no voter has \
+     them, copy ca.key and peer-ca.key from a former voter, or restore an encrypted backup";
 
 /// The longest pause between two looks at the files. A clock can jump, so no timer is set for the
 /// time of the renewal.
@@ -32,20 +37,26 @@ pub async fn keep(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
     let mut changes = pilot.map(|pilot| pilot.handle.watch_cluster());
     let (mut ask_at, mut logged) = (Instant::now() + LOOK_EVERY, None);
     loop {
-        let led = pilot.filter(|pilot| pilot.handle.leading().leadership.leader.is_some());
+        let led = pilot.filter(|pilot| pilot.is_led());
         let is_in_doubt = led.is_none() && ask_at <= Instant::now();
         if led.is_some() || is_in_doubt {
             ask_at = Instant::now() + ASK_EVERY;
         }
-        let has_wrong_keys = led.is_some_and(|pilot| is_voter(pilot) != directory.can_sign());
+        let has_wrong_keys = led.is_some_and(|pilot| pilot.is_voter() != directory.can_sign());
         let looked = async {
-            renew_if_due(&directory, settings.certificate_life).await?;
+            renew_if_due(&directory, config).await?;
             if let Some(pilot) = led {
                 directory.set_peers(&pilot.peer_urls())?;
+                Lineage::of(pilot).write(&config.data_dir)?;
                 claim(pilot, &directory).await?;
             }
             if is_in_doubt || has_wrong_keys {
-                ask_voters(&directory).await?;
+                ask_voters(&directory, config).await.map_err(|error| match error {
+                    EnrolmentError::Unavailable(why) if has_wrong_keys && !directory.can_sign() => {
+                        EnrolmentError::Unavailable(format!("{KEYS_MISSING} ({why})"))
+                    }
+                    error => error,
+                })?;
             }
             Ok(())
         };
@@ -62,6 +73,17 @@ pub async fn keep(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
             Some(changes) => drop(timeout(LOOK_EVERY, changes.changed()).await),
             None => sleep(LOOK_EVERY).await,
         }
+    }
+}
+
+/// Gives up the keys of the authorities, on the machine of a member that was removed for good.
+pub async fn retire(config: &Config) {
+    let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
+    if let Some(directory) = directory.filter(MachineDir::can_sign)
+        && let Err(error) = ask_voters(&directory, config).await
+        && directory.can_sign()
+    {
+        warn!("error" = %error, "keeping the keys of the authorities, which may be the last ones");
     }
 }
 
@@ -90,26 +112,27 @@ pub fn revoke(pilot: &Pilot, acceptors: &[Revocations]) {
 /// # Errors
 ///
 /// When the certificates are due or damaged, and are not renewed.
-pub async fn renew_if_due(directory: &MachineDir, life: Duration) -> Result<(), EnrolmentError> {
-    if !directory.until_renewal().is_zero() {
+pub async fn renew_if_due(directory: &MachineDir, config: &Config) -> Result<(), EnrolmentError> {
+    let life = config.cluster.autopilot.certificate_life;
+    if !directory.until_renewal(life).is_zero() {
         return Ok(());
     }
     match directory.can_sign() {
         true => directory.renew(&directory.authorities()?, life)?,
-        false => ask_voters(directory).await?,
+        false => ask_voters(directory, config).await?,
     }
     info!("renewed this machine's certificates");
     Ok(())
 }
 
 /// This machine does not ask itself, so it gives up the keys only if another one has them.
-async fn ask_voters(directory: &MachineDir) -> Result<(), EnrolmentError> {
+async fn ask_voters(directory: &MachineDir, config: &Config) -> Result<(), EnrolmentError> {
     let (mut peers, own) = (directory.peers()?, directory.credential()?.peer_url);
     peers.retain(|url| url.as_str() != own);
     if peers.is_empty() && directory.can_sign() {
         return Ok(());
     }
-    enrolment::apply(directory, &peers, None).await.map(drop)
+    enrolment::apply(directory, &config.data_dir, &peers, None).await.map(drop)
 }
 
 /// Ties the machine to this member, whose removal then revokes it. A restore changes all IDs.
@@ -123,9 +146,4 @@ async fn claim(pilot: &Pilot, directory: &MachineDir) -> Result<(), EnrolmentErr
         Ok(())
     });
     claimed.await.map_err(|status: Status| EnrolmentError::Unavailable(status.message().into()))
-}
-
-fn is_voter(pilot: &Pilot) -> bool {
-    let own = pilot.handle.identity().node;
-    pilot.handle.peek(|state| state.conf_state.voters.contains(&own))
 }

@@ -19,35 +19,17 @@ use pki::{Authority, Credential, Issued, MachineDir, MachineKeys, PublicKeys};
 use proto::autopilotpb::{Machine, Registry};
 use serde::{Deserialize, Serialize};
 use state::Members;
-use tls::Connector;
 use tonic::{Code, Status};
 use tracing::{info, warn};
 use units::NodeId;
 use urls::Url;
 
-use crate::exchange::{Contact, answer, json, request};
+pub use crate::exchange::GUEST_PROTOCOL;
+use crate::exchange::{GREETING_PATH, answer, guest, guest_connector, json, request};
+use crate::lineage::{Greeting, Lineage};
 use crate::pilot::{Pilot, from_now};
 
-/// The application protocol that a guest offers. It is HTTP/1.1.
-pub const GUEST_PROTOCOL: &[u8] = b"etcdd-join";
-
-const GREETING_PATH: &str = "/authority";
 const CERTIFICATES_PATH: &str = "/certificates";
-
-/// How long a connection may take. This allows for one lost packet.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long an answer may take. It covers a proposal during an election.
-const PATIENCE: Duration = Duration::from_secs(10);
-
-/// What a member tells any guest.
-#[derive(Deserialize, Serialize)]
-pub struct Greeting {
-    /// The certificate of the peers' authority.
-    pub authority: String,
-    /// Whether its cluster works.
-    pub has_quorum: bool,
-}
 
 /// Why a machine gets no certificates.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +50,8 @@ struct Application {
     credential: Credential,
     token_secret: Option<String>,
     keys: PublicKeys,
+    /// The cluster whose data the machine has.
+    cluster: Option<String>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -75,6 +59,7 @@ struct Grant {
     issued: Issued,
     peers: Vec<String>,
     flags: BTreeMap<String, String>,
+    used_target: Option<String>,
 }
 
 impl From<pki::Error> for EnrolmentError {
@@ -89,9 +74,9 @@ impl From<pki::Error> for EnrolmentError {
 ///
 /// When no server has this authority.
 pub async fn greet(peers: &[Url], fingerprint: &str) -> Result<(Url, Greeting), EnrolmentError> {
-    let connector = &connector(None);
+    let connector = &guest_connector(None);
     let ask =
-        |url| async move { contact(connector, url).send::<Greeting>(GREETING_PATH, None).await };
+        |url| async move { guest(connector, url).send::<Greeting>(GREETING_PATH, None).await };
     let (mut found, mut failures, mut strangers) = (Vec::new(), Vec::new(), 0);
     for (url, answer) in peers.iter().zip(join_all(peers.iter().map(ask)).await) {
         match answer {
@@ -99,6 +84,12 @@ pub async fn greet(peers: &[Url], fingerprint: &str) -> Result<(Url, Greeting), 
                 if Authority::fingerprint(&it.authority).is_ok_and(|it| it == fingerprint) =>
             {
                 found.push((url.clone(), it));
+            }
+            Ok(Err(status)) if status.code() == Code::Unavailable => {
+                failures.push(format!("{url}: {}", status.message()));
+            }
+            Err(why) if why.contains("no application protocol") => {
+                failures.push(format!("{url}: {why}; is this the port for peers?"));
             }
             Ok(_) => {
                 strangers += 1;
@@ -123,23 +114,32 @@ pub async fn greet(peers: &[Url], fingerprint: &str) -> Result<(Url, Greeting), 
 /// When none of the peers issues certificates.
 pub async fn apply(
     directory: &MachineDir,
+    data_dir: &Path,
     peers: &[Url],
     token_secret: Option<&str>,
 ) -> Result<BTreeMap<String, String>, EnrolmentError> {
     let (keys, credential) = (MachineKeys::generate()?, directory.credential()?);
     let token_secret = token_secret.map(str::to_owned);
-    let body = json(&Application { credential, token_secret, keys: keys.public() });
-    let connector = connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
+    let cluster = Lineage::read(data_dir).map(|it| it.cluster);
+    let body = json(&Application { credential, token_secret, keys: keys.public(), cluster });
+    let connector = guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
     let mut failures = Vec::new();
     for url in peers.iter().filter(|url| url.is_secure()) {
-        let why = match contact(&connector, url).send(CERTIFICATES_PATH, Some(body.clone())).await {
-            Ok(Ok(Grant { issued, peers, flags })) => {
+        let why = match guest(&connector, url).send(CERTIFICATES_PATH, Some(body.clone())).await {
+            Ok(Ok(Grant { issued, peers, flags, used_target })) => {
+                if used_target.is_some() {
+                    directory.set(MachineDir::USED_TARGET, used_target.as_deref())?;
+                }
                 directory.set_peers(&peers)?;
                 directory.install(&keys, &issued)?;
                 return Ok(flags);
             }
             Ok(Err(status)) => match status.code() {
-                Code::PermissionDenied => return Err(EnrolmentError::Revoked),
+                Code::PermissionDenied => {
+                    // Only a machine with the keys gives this answer, so these are not the last.
+                    directory.delete_keys()?;
+                    return Err(EnrolmentError::Revoked);
+                }
                 Code::Unauthenticated | Code::AlreadyExists | Code::InvalidArgument => {
                     return Err(EnrolmentError::Refused(status.message().to_owned()));
                 }
@@ -148,6 +148,9 @@ pub async fn apply(
             Err(why) => why,
         };
         failures.push(format!("{url}: {why}"));
+    }
+    if failures.is_empty() {
+        failures.push("no other machine is known".into());
     }
     Err(EnrolmentError::Unavailable(failures.join("; ")))
 }
@@ -158,6 +161,12 @@ pub fn pages(pilot: &Pilot) -> Router {
     let issue = async |State(pilot): State<Pilot>, body: Body| answer(grant(&pilot, body).await);
     let pages = Router::new().route(GREETING_PATH, get(greet)).route(CERTIFICATES_PATH, put(issue));
     pages.with_state(pilot.clone())
+}
+
+/// The page for the guests of a member that does not run yet.
+pub fn starting_page() -> Router {
+    Router::new()
+        .fallback(async || answer(Err::<(), _>(Status::unavailable("it does not run yet"))))
 }
 
 /// Lists a machine, unless it is listed. It succeeds any other one with its URL.
@@ -184,6 +193,7 @@ async fn greeting(pilot: &Pilot) -> Result<Greeting, Status> {
     Ok(Greeting {
         authority: authority.map_err(Status::internal)?,
         has_quorum: pilot.has_quorum().await,
+        lineage: Lineage::of(pilot),
     })
 }
 
@@ -192,6 +202,12 @@ async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
     let (Application { credential, keys, .. }, authorities) = (&application, pilot.authorities()?);
     if !pilot.has_quorum().await {
         return Err(Status::unavailable("this member reaches no quorum"));
+    }
+    // Otherwise a restored cluster would take the keys from the voters of the former one.
+    if application.cluster.as_ref().is_some_and(|id| *id != Lineage::of(pilot).cluster) {
+        return Err(Status::unavailable(
+            "it runs another cluster than that of this machine's data",
+        ));
     }
     let life = pilot.config.cluster.autopilot.certificate_life;
     let granted = pilot.change(|registry, members| {
@@ -210,7 +226,8 @@ async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
         warn!("name" = credential.name, "error" = status.message(), "refused a machine");
     })?;
     info!("name" = credential.name, "signed the certificates of a machine");
-    Ok(Grant { issued, peers: pilot.peer_urls(), flags })
+    let used_target = pki::read(&pilot.machine_dir()?.file(MachineDir::USED_TARGET)).ok();
+    Ok(Grant { issued, peers: pilot.peer_urls(), flags, used_target })
 }
 
 fn check(
@@ -253,15 +270,4 @@ fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> 
         None => "the token is wrong, was revoked, or has long expired",
     };
     Err(Status::unauthenticated(format!("{why}; `etcdctl token create` prints a new token")))
-}
-
-/// Without an authority, the connector accepts any server.
-fn connector(trusted: Option<&Path>) -> Connector {
-    let (trusts_any_server, trusted) = (trusted.is_none(), trusted.map(Path::to_owned));
-    let settings = tls::Settings { trusted, trusts_any_server, ..tls::Settings::default() };
-    Connector::new(&settings, &[GUEST_PROTOCOL]).with_connect_timeout(CONNECT_TIMEOUT)
-}
-
-fn contact<'a>(connector: &'a Connector, url: &'a Url) -> Contact<'a> {
-    Contact { connector, url, address: None, patience: PATIENCE }
 }

@@ -1,5 +1,7 @@
 //! Merges the events of all members into one list.
 
+use std::collections::BTreeMap;
+
 use proto::autopilotpb::ClusterEvent;
 use upkeep::question::{Answer, Question};
 
@@ -9,7 +11,7 @@ use crate::pilot::Pilot;
 /// and for members that lag.
 const SAME_WITHIN_MS: u64 = 60_000;
 
-/// The newest event comes first. Members are named as they are at present.
+/// The newest event comes first. Members have their last names.
 pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
     let mut reports = Vec::new();
     for (id, answer) in pilot.ask_all(Question::Events(())).await {
@@ -34,8 +36,10 @@ pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
         }
     }
     let mut events: Vec<_> = merged.into_iter().rev().map(|(_, event)| event).collect();
-    for (id, member) in pilot.cluster().1.current.iter().filter(|(_, it)| !it.name.is_empty()) {
-        let (plain, named) = (format!("member {id}"), format!("member {id} ({})", member.name));
+    let mut names = BTreeMap::from_iter(pilot.handle.former_names());
+    names.extend(pilot.cluster().1.current.iter().map(|(id, it)| (*id, it.name.clone())));
+    for (id, name) in names.iter().filter(|(_, name)| !name.is_empty()) {
+        let (plain, named) = (format!("member {id}"), format!("member {id} ({name})"));
         for text in events.iter_mut().flat_map(|event| [&mut event.text, &mut event.reason]) {
             *text = text.replace(&plain, &named);
         }

@@ -1,6 +1,7 @@
 //! Requests and answers in JSON on the peer port. A refusal is a status of gRPC.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -13,6 +14,17 @@ use tls::{Connector, innermost};
 use tokio::time::timeout;
 use tonic::Status;
 use urls::Url;
+
+/// The application protocol that a guest offers. It is HTTP/1.1.
+pub const GUEST_PROTOCOL: &[u8] = b"etcdd-join";
+
+pub(crate) const GREETING_PATH: &str = "/authority";
+
+/// How long a guest's connection may take. This allows for one lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the answer to a guest may take. It covers a proposal during an election.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The longest answer. It has room for thousands of members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -80,4 +92,15 @@ pub(crate) async fn request<T: DeserializeOwned>(body: Body) -> Result<T, Status
 pub(crate) fn answer(result: Result<impl Serialize, Status>) -> (StatusCode, String) {
     let result = result.map_err(|status| (i32::from(status.code()), status.message().to_owned()));
     (if result.is_ok() { StatusCode::OK } else { StatusCode::CONFLICT }, json(&result))
+}
+
+/// Without an authority, the connector accepts any server.
+pub(crate) fn guest_connector(trusted: Option<&Path>) -> Connector {
+    let (trusts_any_server, trusted) = (trusted.is_none(), trusted.map(Path::to_owned));
+    let settings = tls::Settings { trusted, trusts_any_server, ..tls::Settings::default() };
+    Connector::new(&settings, &[GUEST_PROTOCOL]).with_connect_timeout(CONNECT_TIMEOUT)
+}
+
+pub(crate) fn guest<'a>(connector: &'a Connector, url: &'a Url) -> Contact<'a> {
+    Contact { connector, url, address: None, patience: PATIENCE }
 }

@@ -8,6 +8,7 @@
 //! | [`presence`] | asks and shows what machines hold, and adds them as learners |
 //! | [`enrolment`] | gives certificates to machines with a token or a credential |
 //! | [`certificates`] | renews a machine's certificates, and applies revocations |
+//! | [`lineage`] | keeps a cluster apart from one that was restored from it |
 //! | `backups` | saves backups while the member leads, and restores one |
 //! | `calls`, `drain`, `events` | the service `etcdd.autopilot.v1` |
 //!
@@ -29,6 +30,7 @@ mod drain;
 pub mod enrolment;
 mod events;
 mod exchange;
+pub mod lineage;
 mod pilot;
 pub mod presence;
 

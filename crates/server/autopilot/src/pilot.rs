@@ -55,6 +55,17 @@ impl Pilot {
         BTreeSet::from_iter(urls).into_iter().cloned().collect()
     }
 
+    pub(crate) fn is_voter(&self) -> bool {
+        let own = self.handle.identity().node;
+        self.handle.peek(|state| state.conf_state.voters.contains(&own))
+    }
+
+    /// Whether this member leads, or reaches its leader. A learner never forgets a lost leader.
+    pub(crate) fn is_led(&self) -> bool {
+        let (handle, leader) = (&self.handle, self.handle.leading().leadership.leader);
+        leader.is_some_and(|id| id == handle.identity().node || handle.connected(id).is_some())
+    }
+
     /// Whether a quorum confirms at once that this member's state is current.
     pub(crate) async fn has_quorum(&self) -> bool {
         let patience = self.config.election_timeout;
@@ -110,7 +121,7 @@ impl Pilot {
         let directory = self.machine_dir()?;
         if !directory.can_sign() {
             return Err(Status::failed_precondition(
-                "only a voter has the keys of the authorities",
+                "this machine lacks the keys of the authorities, which voters get from each other",
             ));
         }
         directory.authorities().map_err(Status::internal)

@@ -19,7 +19,7 @@ use state::Member;
 use tls::Connector;
 use tokio::net::lookup_host;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::info;
 use urls::{Url, Urls, ids};
@@ -33,6 +33,9 @@ const MEMBERS_PATH: &str = "/autopilot/members";
 
 /// Joins a URL and one of its addresses in the name of a contact.
 const AT: &str = " at ";
+
+/// A member without a leader asks once in this many election timeouts. An election takes fewer.
+const DOUBT_EVERY: u32 = 3;
 
 /// The answer of a machine.
 #[derive(Deserialize, Serialize)]
@@ -94,6 +97,33 @@ pub async fn canvass(config: &Config, connector: &Connector) -> Result<Canvass, 
         founders: founders(config),
         answers,
     })
+}
+
+/// Returns when the cluster has removed this member while it was cut off. Only former peers would
+/// tell it that, and all of them may be gone.
+pub async fn until_excluded(pilot: &Pilot, connector: &Connector) {
+    let excludes = |round: Canvass| round.excludes(pilot.handle.identity());
+    while pilot.is_led() || !canvass(&pilot.config, connector).await.is_ok_and(excludes) {
+        sleep(DOUBT_EVERY * pilot.config.election_timeout).await;
+    }
+}
+
+/// Checks that no known machine has a quorum. A forced cluster would remove its members.
+///
+/// # Errors
+///
+/// When one has, or as [`canvass`].
+pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result<(), String> {
+    for _ in 0..DOUBT_EVERY {
+        // The stop of this member may have caused an election.
+        sleep(config.election_timeout).await;
+        for (url, answer) in canvass(config, connector).await?.answers {
+            if matches!(answer, Ok(Presence::Running(report)) if report.has_quorum) {
+                return Err(format!("the cluster still works at {url}; omit --force-new-cluster"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Asks a contact from a [`canvass`] to add this member as a learner.

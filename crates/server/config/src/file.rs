@@ -274,7 +274,11 @@ fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, String> {
         (SettingType::Bool, Yaml::Bool(value)) => Some(value.to_string()),
         (SettingType::Bool, other) => return Err(word(other).to_owned()),
         (
-            SettingType::Duration | SettingType::Int | SettingType::Uint | SettingType::Uint32,
+            SettingType::Duration
+            | SettingType::Period
+            | SettingType::Int
+            | SettingType::Uint
+            | SettingType::Uint32,
             value,
         ) => Some(number(flag, value)?).filter(|text| !is_validity_of_zero(flag, text)),
         (_, Yaml::Text(text)) if text.is_empty() && keeps_default => None,
@@ -300,8 +304,11 @@ fn number(flag: &Flag, value: &Yaml) -> Result<String, String> {
         Yaml::Text(text) if go::parse_int(text, go::Base::Ten).is_ok() => text,
         other => return Err(word(other).to_owned()),
     };
-    let text =
-        if flag.kind == SettingType::Duration { format!("{number}ns") } else { number.clone() };
+    let text = if matches!(flag.kind, SettingType::Duration | SettingType::Period) {
+        format!("{number}ns")
+    } else {
+        number.clone()
+    };
     match flag.kind.parse(&text) {
         Ok(_) => Ok(text),
         Err(_) => Err(format!("number {number}")),
@@ -329,7 +336,7 @@ fn go_type(flag: &Flag) -> &'static str {
         (_, "quota-backend-bytes") => "int64",
         (_, "snapshot-count" | "snapshot-catchup-entries") => "uint64",
         (SettingType::Bool, _) => "bool",
-        (SettingType::Duration, _) => "time.Duration",
+        (SettingType::Duration | SettingType::Period, _) => "time.Duration",
         (SettingType::Int, _) => "int",
         (SettingType::Uint, _) => "uint",
         (SettingType::Uint32, _) => "uint32",

@@ -107,7 +107,7 @@ pub(crate) static FLAGS: [Flag; 144] = [
     ),
     ours(
         "autopilot-replace-after",
-        SettingType::Duration,
+        SettingType::Period,
         "1h0m0s",
         Group::Autopilot,
         "how long a voter may be silent before a replica takes its place",
@@ -164,14 +164,14 @@ pub(crate) static FLAGS: [Flag; 144] = [
     ),
     ours(
         "backup-interval",
-        SettingType::Duration,
+        SettingType::Period,
         "5m0s",
         Group::Autopilot,
         "time between two backups",
     ),
     ours(
         "backup-keep-for",
-        SettingType::Duration,
+        SettingType::Period,
         "168h0m0s",
         Group::Autopilot,
         "period whose backups are kept",
@@ -200,7 +200,7 @@ pub(crate) static FLAGS: [Flag; 144] = [
     ours("cert-file", SettingType::Text, "", Group::Security, "client listener certificate"),
     ours(
         "certificate-life",
-        SettingType::Duration,
+        SettingType::Period,
         "2160h0m0s",
         Group::Autopilot,
         "life of the certificates that this member signs for machines",

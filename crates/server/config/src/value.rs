@@ -14,6 +14,8 @@ pub(crate) enum SettingType {
     Bool,
     /// As in `1m30s`.
     Duration,
+    /// A duration that can begin with days, as in `7d12h`.
+    Period,
     /// As in `Name=true,Other=false`; each further use adds to it.
     Gates,
     /// 64 bits.
@@ -58,6 +60,7 @@ impl SettingType {
             Self::Duration => go::parse_nanoseconds(text)
                 .map(|nanoseconds| Value::Duration { nanoseconds })
                 .map_err(|_| "parse error".to_owned()),
+            Self::Period => Self::Duration.parse(&go::format_duration(go::parse_period(text)?)),
             Self::Gates => Gates::parse(text).map(Value::Gates),
             Self::Int => go::parse_int(text, Base::AsWritten).map(Value::Int).map_err(of_flag),
             Self::OneOf(words) if words.contains(&text) => Ok(Value::Text(text.to_owned())),

@@ -195,7 +195,7 @@ impl Latest {
                 log_change(node, leader, leadership);
                 leading.ready = false;
                 if let Some(elected) = leadership.leader {
-                    self.events.elected(node, elected);
+                    self.events.elected(node, elected, &self.published().registry().drained);
                     let (now, is_other) = (Instant::now(), leader != leadership.leader);
                     // The first leader after a start is no change.
                     if is_other && leading.changes > 0 {

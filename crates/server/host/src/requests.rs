@@ -66,6 +66,15 @@ pub(crate) enum Proposer {
     LeaderOf(Term),
 }
 
+impl Proposer {
+    fn term(self) -> Option<Term> {
+        match self {
+            Self::AnyLeader => None,
+            Self::LeaderOf(term) => Some(term),
+        }
+    }
+}
+
 /// Sends proposals, reads and questions to this member's node and state machine.
 pub(crate) struct Requests {
     pub(crate) config: Arc<Config>,
@@ -173,18 +182,18 @@ impl Requests {
             return Err(Error::TooLarge);
         }
         let command = encode(&command);
-        let by_leader_of = match proposer {
-            Proposer::AnyLeader => None,
-            Proposer::LeaderOf(term) => Some(term),
-        };
-        Ok((ticket, Event::Propose { ticket, command, urgency, by_leader_of }))
+        Ok((ticket, Event::Propose { ticket, command, urgency, by_leader_of: proposer.term() }))
     }
 
     /// Proposes a change of members, and waits until it is applied and consensus knows that.
-    pub(crate) async fn change(&self, change: &MemberChange) -> Result<Arc<Members>, Error> {
+    pub(crate) async fn change(
+        &self,
+        change: &MemberChange,
+        proposer: Proposer,
+    ) -> Result<Arc<Members>, Error> {
         let ticket = Ticket(self.ids.draw());
         let change = change.to_conf_change(ticket.0);
-        let event = Event::ProposeChange { ticket, change };
+        let event = Event::ProposeChange { ticket, change, by_leader_of: proposer.term() };
         let outcome = self.outcome(ticket, event, Instant::now()).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
             // The state machine reports to consensus only after it has answered. Until then, a

@@ -109,7 +109,7 @@ impl UpkeepTasks {
         }
     }
 
-    /// Withdraws a change when this member stops leading, because the next leader makes its own.
+    /// Stops waiting for a change when this member stops leading. The next leader makes its own.
     async fn while_leading<T>(
         &self,
         change: impl Future<Output = Result<T, Error>>,
@@ -139,13 +139,16 @@ impl UpkeepTasks {
                 return Ok(Output::Hashed(hash));
             }
             Task::Linearize => self.requests.linearize(self.config.request_timeout).await?,
-            Task::Promote(id) => self.while_leading(self.members.promote_here(id)).await?,
+            Task::Promote(id, term) => {
+                self.while_leading(self.members.promote_as(id, Proposer::LeaderOf(term))).await?
+            }
             Task::Propose { command, urgency, by_leader_of } => {
                 let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
                 self.requests.propose(*command, urgency, proposer).await?;
             }
-            Task::Remove(id) => {
-                self.while_leading(self.members.change(MemberChange::Remove { id })).await?
+            Task::Remove(id, term) => {
+                let (change, proposer) = (MemberChange::Remove { id }, Proposer::LeaderOf(term));
+                self.while_leading(self.members.change_if_safe(&change, proposer)).await?
             }
             Task::Replay => {
                 let (stores, to) = (

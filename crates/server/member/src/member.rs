@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use autopilot::certificates;
+use autopilot::{certificates, lineage, presence};
 use config::Error;
 use host::Handle;
 use lifecycle::{Ending, Lifecycle, Next, StopReason};
@@ -30,15 +30,21 @@ pub struct Member {
 
 impl Member {
     pub(crate) async fn assemble(settled: Settled, routes: Option<Routes>) -> Result<Self, End> {
+        Box::pin(lineage::check_not_restored(&settled.config)).await.map_err(Error::Bootstrap)?;
         let (addresses, peers) = Addresses::bind(&settled.config).await?;
         let settings = &settled.config.cluster.autopilot;
         if let Some(directory) = settings.machine_dir.clone().map(MachineDir)
-            && let Err(error) =
-                certificates::renew_if_due(&directory, settings.certificate_life).await
+            && let Err(error) = certificates::renew_if_due(&directory, &settled.config).await
         {
             warn!("error" = %error, "starting with certificates that are due for renewal");
         }
         let plan = Arc::new(Plan::new(settled)?);
+        if plan.config.cluster.force_new && plan.config.cluster.autopilot.is_on {
+            let connector = plan.reach().connector;
+            Box::pin(presence::check_quorum_lost(&plan.config, &connector))
+                .await
+                .map_err(Error::Bootstrap)?;
+        }
         let mut servers = addresses.serve(&plan, routes);
         // Boxed, because the future is large and its caller lives as long as the member.
         let started = tokio::select! {
@@ -52,6 +58,9 @@ impl Member {
             Ok(started) => started,
             Err(end) => {
                 servers.end().await;
+                if end.next == Next::Retire {
+                    Box::pin(certificates::retire(&plan.config)).await;
+                }
                 return Err(end);
             }
         };

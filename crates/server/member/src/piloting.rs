@@ -5,11 +5,12 @@ use std::sync::Arc;
 use api::Api;
 #[cfg(feature = "backups")]
 use autopilot::backups::{self, Schedule};
-use autopilot::{Pilot, certificates};
+use autopilot::{Pilot, certificates, presence};
 use config::{BadConfig, Config};
 use host::{Handle, StopReason};
 use tls::Revocations;
 use tokio::task::JoinSet;
+use tracing::warn;
 use urls::Scheme;
 
 use crate::parts::ChosenParts;
@@ -88,10 +89,18 @@ impl Piloting {
         if let Some(schedule) = self.schedule.clone() {
             self.tasks.spawn(schedule.run(self.pilot.clone(), api.services_as_root()));
         }
+        if !plan.config.cluster.autopilot.is_on {
+            return;
+        }
         let (handle, plan, pilot) = (handle.clone(), Arc::clone(plan), self.pilot.clone());
         self.tasks.spawn(async move {
-            let revoked = certificates::keep(&plan.config, Some(&pilot)).await;
-            tracing::warn!("{revoked}");
+            let connector = plan.reach().connector;
+            tokio::select! {
+                revoked = certificates::keep(&plan.config, Some(&pilot)) => warn!("{revoked}"),
+                () = presence::until_excluded(&pilot, &connector) => {
+                    warn!("this member was removed while it was cut off");
+                }
+            }
             handle.abort(StopReason::Removed);
         });
     }

@@ -186,17 +186,11 @@ pub(crate) fn serve_peers(
 ) -> Result<Serving, Error> {
     let stop = watch::Sender::new(false);
     let Carried { served, visitors, for_guests } = carried;
-    let acceptor = plan.security.peers.clone().map(|acceptor| match for_guests {
-        Some(_) => acceptor.with_guests(enrolment::GUEST_PROTOCOL),
-        None => acceptor,
-    });
-    let routes = move |client: Client| {
-        for_guests.as_ref().filter(|_| client.certificate.is_none()).unwrap_or(&served).clone()
-    };
+    let (routes, options) = with_guests(served, for_guests, plan.security.peers.clone());
     let serving = peers.listen()?.and(visitors).serve(
         routes,
         workers,
-        Options::peers(acceptor),
+        options,
         stop.subscribe(),
         // Streams to peers never end by themselves, so there is no point in waiting for them.
         Duration::ZERO,
@@ -260,4 +254,20 @@ impl Drop for Serving {
     fn drop(&mut self) {
         self.done.abort();
     }
+}
+
+/// Lets a peer port accept guests, if there are pages for them. They reach no other page.
+pub(crate) fn with_guests(
+    served: Router,
+    for_guests: Option<Router>,
+    acceptor: Option<Acceptor>,
+) -> (impl Fn(Client) -> Router + Clone, Options) {
+    let acceptor = acceptor.map(|acceptor| match for_guests {
+        Some(_) => acceptor.with_guests(enrolment::GUEST_PROTOCOL),
+        None => acceptor,
+    });
+    let routes = move |client: Client| {
+        for_guests.as_ref().filter(|_| client.certificate.is_none()).unwrap_or(&served).clone()
+    };
+    (routes, Options::peers(acceptor))
 }

@@ -33,6 +33,10 @@ use crate::failure::{End, Failure};
 use crate::plan::{Plan, blocking};
 use crate::serving::{Servers, log_lines};
 
+/// A conversion drops the registry, because etcd has not kept it current.
+const LOSES_REGISTRY: &str = "the data directory was written by etcd or its etcdutl, so revoked \
+     certificates would be valid again; restore the snapshot with etcdd's etcdutl";
+
 /// What a start has opened so far.
 struct Start<'a> {
     plan: &'a Arc<Plan>,
@@ -117,6 +121,9 @@ impl Start<'_> {
             Effect::Probe(members, cluster) => {
                 let expected = cluster.map_or_else(|| Expected::one_of(&members), Expected::Id);
                 return Ok(Event::Probed(ask::programs(members, &expected, &plan.reach()).await));
+            }
+            Effect::BeginConversion if plan.config.cluster.autopilot.machine_dir.is_some() => {
+                return Err(Error::Bootstrap(LOSES_REGISTRY.into()).into());
             }
             Effect::BeginConversion => {
                 let (event, conversion) = Conversion::begin(plan)?.question().await?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lifecycle::changes::ChangeRules;
 use state::{MemberChange, Published};
-use units::{Index, NodeId};
+use units::{Index, NodeId, Term};
 use upkeep::question::Question;
 use upkeep::{Event, Introduction, RequestError, SteeringConfig, Task, TaskId};
 
@@ -29,6 +29,7 @@ impl World {
         id: NodeId,
         task: TaskId,
         member: NodeId,
+        term: Term,
     ) -> Result<(), Violation> {
         let Some(state) = self.published_at(id) else { return Ok(()) };
         let (change, is_strict) =
@@ -43,6 +44,7 @@ impl World {
         self.wait_for_node((id, task), |ticket| node::Event::ProposeChange {
             ticket,
             change: change.to_conf_change(ticket.0),
+            by_leader_of: Some(term),
         })
     }
 
@@ -76,12 +78,12 @@ impl World {
             Task::Ask { question: Question::Standing(()), .. } => {
                 record.chosen_at = Some(tasks.chosen_at)
             }
-            Task::Promote(member) | Task::Remove(member) => {
+            Task::Promote(member, _) | Task::Remove(member, _) => {
                 let is_busy =
                     record.change.replace(task).is_some_and(|it| tasks.open.contains(&it));
                 ensure!(!is_busy, "{id} begins {what:?} during another change");
                 self.decisions.insert((member, state.conf_state.voters.clone()));
-                if matches!(what, Task::Remove(_)) {
+                if matches!(what, Task::Remove(..)) {
                     self.check_removal(id, member, &state)?;
                 }
             }

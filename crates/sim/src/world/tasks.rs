@@ -10,7 +10,7 @@ use node::{Event, Ticket};
 use scheduler::{Pacer, Priority};
 use state::read::{HashKv, former_hash_kv, hash_kv};
 use state::{MemberChange, Refusal};
-use units::{NodeId, Revision};
+use units::{NodeId, Revision, Term};
 use upkeep::{Digest, Effect, Output, RequestError, Task, TaskError, TaskId, TimeoutCause};
 
 use super::pending::{TaskResult, Tasks};
@@ -67,7 +67,7 @@ impl World {
                 self.finish_after_work(id, task, result);
             }
             Task::Linearize => self.wait_for_node((id, task), |ticket| Event::Read { ticket })?,
-            Task::Promote(learner) => self.promote(id, task, learner)?,
+            Task::Promote(learner, term) => self.promote(id, task, learner, term)?,
             Task::Propose { mut command, urgency, by_leader_of } => {
                 let Some(state) = self.published_at(id) else { return Ok(()) };
                 // A leader also compares the revisions that it has after the hashes.
@@ -84,7 +84,7 @@ impl World {
             Task::ReceiveCopy { from, header } => {
                 self.tasks_of(id).receiving = Some((task, from, header));
             }
-            Task::Remove(member) => self.remove(id, task, member)?,
+            Task::Remove(member, term) => self.remove(id, task, member, term)?,
             Task::Replay => {
                 if let Some(result) = self.read(id, |it| Ok(it.replay(&it.machine.applied())))? {
                     self.finish_after_work(id, task, result.map(|()| Output::Done));
@@ -139,7 +139,13 @@ impl World {
         Ok(())
     }
 
-    fn promote(&mut self, id: NodeId, task: TaskId, learner: NodeId) -> Result<(), Violation> {
+    fn promote(
+        &mut self,
+        id: NodeId,
+        task: TaskId,
+        learner: NodeId,
+        term: Term,
+    ) -> Result<(), Violation> {
         let tasks = self.tasks_of(id);
         let chosen_at = tasks.steering.chosen_at.unwrap_or(tasks.chosen_at);
         self.upkeep_checks.promoted(learner, chosen_at)?;
@@ -150,7 +156,7 @@ impl World {
         self.note("automatic promotion");
         self.wait_for_node((id, task), |ticket| {
             let change = MemberChange::Promote { id: learner }.to_conf_change(ticket.0);
-            Event::ProposeChange { ticket, change }
+            Event::ProposeChange { ticket, change, by_leader_of: Some(term) }
         })
     }
 

@@ -1,13 +1,17 @@
 //! Backups that the cluster saves, and encrypted ones.
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::process::Command;
 
+use harness::{Missing, skip};
 use integration::{Cluster, Server, succeed};
 use tempfile::TempDir;
 
 use super::{
     RECIPIENT, identity_files, is_stored, piloted, put_and_wait_for_backup, wait_for_line,
 };
+use crate::disk_full::Disk;
 use crate::migration::put;
 
 #[test]
@@ -37,6 +41,69 @@ fn backups_continue_through_failures_and_no_empty_cluster_replaces_them() {
     cluster.members[1..].iter_mut().for_each(|member| member.wait_until_ready());
     assert_eq!(etcdctl.run(&["get", "second"]).trim(), "second\nprecious");
     assert!(put_and_wait_for_backup(&etcdctl, "third", &target) > before + 1_000_000_000);
+}
+
+#[test]
+fn a_follower_saves_the_backups_if_the_leader_has_no_target() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
+    let target = cluster.path().display().to_string();
+    cluster.members[1].add_flag(format!("--backup-target={target}"));
+    cluster.members[1].add_flag("--backup-interval=1s".into());
+    cluster.start_all();
+    cluster.make_leader(0);
+    put_and_wait_for_backup(&cluster.own_etcdctl().patient(), "key", &target);
+}
+
+#[test]
+fn a_bare_mount_point_is_no_empty_target() {
+    let mut cluster =
+        Cluster::prepare(Server::under_test(), 1, &["--autopilot", "--backup-interval=1s"]);
+    let [target, away, table] =
+        ["a disk", "away", "fstab"].map(|it| cluster.path().join(it).display().to_string());
+    let row = format!("server:/backups\t{}/ nfs defaults 0 0\n", target.replace(' ', "\\040"));
+    fs::create_dir(&target).and_then(|()| fs::write(&table, &row)).expect("it is writable");
+    let (etcdctl, member) = (cluster.own_etcdctl().patient(), &mut cluster.members[0]);
+    member.add_flag(format!("--autopilot-founders={}", member.peer_url));
+    member.add_flag(format!("--backup-target={target}"));
+    member.run_by(&["env", &format!("LIBMOUNT_FSTAB={table}")]);
+    member.spawn();
+    member.wait_for_log(&["not serving clients yet", "is not mounted"]);
+    fs::write(&table, format!("#{row}")).expect("it is writable");
+    member.wait_until_ready();
+    member.wait_for_log(&["saved a backup"]);
+    put_and_wait_for_backup(&etcdctl, "first", &target);
+
+    member.kill();
+    fs::rename(&target, away).and_then(|()| fs::create_dir(&target)).expect("it is writable");
+    member.start();
+    member.wait_for_log(&["failed to save a backup", "lacks the backups"]);
+    etcdctl.run(&["backup", "save", &target]);
+    put_and_wait_for_backup(&etcdctl, "second", &target);
+}
+
+#[test]
+fn a_target_that_is_full_or_hangs_disturbs_no_client_and_no_stop() {
+    if !rustix::process::geteuid().is_root() {
+        return skip(Missing::Root);
+    }
+    let disk = Disk::of_size("8m");
+    let (target, filler) = (&disk.path().display().to_string(), disk.path().join("filler"));
+    fs::write(&filler, vec![1; 9 << 20]).expect_err("the disk is smaller");
+    chown(target, Some(379), None).expect("root can do that");
+    let mut cluster = Cluster::start_with(1, &["--backup-target", target, "--backup-interval=1s"]);
+    let (etcdctl, member) = (cluster.own_etcdctl().patient(), &mut cluster.members[0]);
+    member.wait_for_log(&["failed to save a backup", "space left"]);
+    etcdctl.run(&["put", "full", "1"]);
+    fs::remove_file(filler).expect("the file exists");
+    put_and_wait_for_backup(&etcdctl, "saved", target);
+    assert_eq!(disk.path().join("backup-0000000001.json").metadata().unwrap().uid(), 379);
+
+    // Opening a pipe without a writer blocks, as a file of a lost server does.
+    succeed(Command::new("mkfifo").arg(disk.path().join("backup-0000099999.json")));
+    member.wait_for_log(&["still waiting for --backup-target"]);
+    etcdctl.run(&["put", "hangs", "1"]);
+    assert_eq!(etcdctl.json(&["get", "--prefix", ""])["count"], 3);
+    assert!(member.terminate().success());
 }
 
 #[test]

@@ -17,14 +17,18 @@ fn a_lost_disk_is_repaired_and_a_lost_machine_is_replaced() {
     cluster.start_these(&[2, 1, 0]);
     let (etcdctl, load) = (cluster.own_etcdctl(), Load::start("k", cluster.endpoints(), 1));
     wait_for_roles(&etcdctl, "m0 m1 m2", "");
+    cluster.make_leader(1);
     cluster.members[0].kill();
+    cluster.members[0].add_flag("--force-new-cluster".into());
+    cluster.members[0].fail_to_start(&["the cluster still works"]);
+    cluster.members[0].remove_flags("--force-new-cluster");
     cluster.members[0].wipe();
     cluster.members[0].start();
     wait_for_line(&etcdctl, &EVENTS, &["(m0) was repaired", "its data was lost"]);
     cluster.members[1].kill();
     cluster.members[3].start();
     wait_for_roles(&etcdctl, "m0 m2 m3", "");
-    wait_for_line(&etcdctl, &EVENTS, &["was removed", "has been silent"]);
+    wait_for_line(&etcdctl, &EVENTS, &["(m1) was removed", "has been silent"]);
     cluster.members[1].start();
     wait_for_roles(&etcdctl, "m0 m2 m3", "m1");
     assert!(cluster.members[1].data_dir.join("member.replaced").exists());
@@ -39,7 +43,9 @@ fn the_number_of_voters_follows_a_command() {
     cluster.start_all();
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..3]);
     wait_for_roles(&etcdctl, "m0 m1 m2", "m3 m4");
-    etcdctl.run(&["autopilot", "set", "--voters=5"]);
+    let mistyped = ["autopilot", "set", "--members=m0,m1,m2,m3,m4,mm", "--voters=6"];
+    wait_for_line(&etcdctl, &mistyped, &["too few members have the wanted names"]);
+    etcdctl.run(&["autopilot", "set", "--voters=5", "--members="]);
     wait_for_roles(&etcdctl, "m0 m1 m2 m3 m4", "");
     put(&cluster.members[4], "kept");
     cluster.make_leader(4);
@@ -50,6 +56,24 @@ fn the_number_of_voters_follows_a_command() {
     etcdctl.run(&["autopilot", "set", "--members="]);
     wait_for_roles(&etcdctl, "m0 m1 m2", "m3 m4");
     cluster.check_same_data();
+}
+
+#[test]
+fn a_serving_member_returns_after_all_its_peers_were_replaced() {
+    let mut cluster = piloted(4, &["--strict-reconfig-check=false"]);
+    let (cut, spare) = (cluster.path().join("cut"), cluster.members[3].peer_url.clone());
+    set_faults(&mut cluster, 2, &[&format!("FAULT_CUT_BY={}", cut.display())]);
+    cluster.members[2].add_flag(format!("--autopilot-peers={spare}"));
+    cluster.start_these(&[0, 1, 2]);
+    wait_for_roles(&cluster.own_etcdctl(), "m0 m1 m2", "");
+    fs::write(&cut, "").expect("the folder is writable");
+    cluster.members[3].start();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[3..]);
+    etcdctl.run(&["autopilot", "set", "--voters=1", "--members=m3", "--wait=1m"]);
+    cluster.members[..2].iter_mut().for_each(|member| member.kill());
+    etcdctl.run(&["autopilot", "set", "--members="]);
+    fs::remove_file(&cut).expect("the file exists");
+    wait_for_roles(&etcdctl, "m3", "m2");
 }
 
 #[test]
@@ -82,6 +106,7 @@ fn a_cluster_from_etcd_adopts_the_autopilot_and_backups_member_by_member() {
         load.wait_for_more(10);
     }
     let etcdctl = cluster.own_etcdctl();
+    wait_for_line(&etcdctl, &["autopilot", "status"], &["migrate finish"]);
     eventually(PATIENCE, "the end of the move", || etcdctl.attempt(&["migrate", "finish"]));
     wait_for_roles(&etcdctl, "m0 m1 m2", "");
     let ledger = load.finish();
@@ -102,6 +127,7 @@ fn a_drained_member_loses_leadership_and_clients_until_it_starts_again() {
     cluster.members[0].wait_for_log(&["sending clients to other members", "drained"]);
     etcdctl.wait_for_refusal(&["member", "drain", "m1"], "would cost the quorum");
     cluster.members[0].restart();
+    wait_for_line(&etcdctl, &EVENTS, &["became the leader", "(m0) was drained"]);
     eventually(PATIENCE, "the next drain", || etcdctl.attempt(&["member", "drain", "m1"]));
     etcdctl.run(&["member", "drain", "--undo", "m1"]);
     cluster.members[2].kill();

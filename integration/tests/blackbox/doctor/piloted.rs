@@ -116,3 +116,15 @@ fn scheduled_backups_are_checked_without_a_flag() {
     });
     Report::wait_for(&ctl, &[], &["backup-old"]).check_mentions("backup-old", "seconds old");
 }
+
+#[test]
+fn a_member_that_cannot_read_the_backups_is_found() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 2, &["--backup-keep-for=7d"]);
+    let targets = [cluster.path().to_owned(), cluster.path().join("missing")];
+    for (member, target) in cluster.members.iter_mut().zip(targets) {
+        member.add_flag(format!("--backup-target={}", target.display()));
+    }
+    cluster.start_all();
+    cluster.make_leader(0);
+    Report::wait_for(&cluster.own_etcdctl(), &[], &["backup-missing m1", "!backup-missing m0"]);
+}

@@ -64,9 +64,7 @@ impl Lifecycle {
 
     pub(super) fn canvassed(&mut self, canvass: &Canvass) -> Decision {
         if let Some((_, identity)) = self.leaderless {
-            let is_out =
-                matches!(canvass.decide(Holding::Log(identity)), Course::Retire | Course::SetAside);
-            return Ok(Vec::from_iter(is_out.then_some(Effect::Leave)));
+            return Ok(Vec::from_iter(canvass.excludes(identity).then_some(Effect::Leave)));
         }
         let (holding, note) = (self.holding(), self.contents.note.as_ref().map(|(note, _)| *note));
         Ok(match canvass.decide(holding) {

@@ -299,7 +299,7 @@ impl World {
         let change = ConfChange { id: 0, kind, node: Some(node), context: Bytes::new() };
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.handle(at, Event::ProposeChange { ticket, change });
+        self.handle(at, Event::ProposeChange { ticket, change, by_leader_of: None });
     }
 
     fn has_applied(&self, id: NodeId, command: &'static str) -> bool {

@@ -153,8 +153,9 @@ impl Driver {
         Ok(Some(match name {
             "change" => {
                 let ticket = Ticket(position(args)?);
+                let by_leader_of = optional_key(args, "by-leader-of")?.map(Term);
                 let (kind, node) = args.next_key().ok_or("the kind of the change is missing")?;
-                Event::ProposeChange { ticket, change: change(kind, node.parse()?)? }
+                Event::ProposeChange { ticket, change: change(kind, node.parse()?)?, by_leader_of }
             }
             "transfer" => {
                 Event::Transfer { ticket: Ticket(position(args)?), to: NodeId(key(args, "to")?) }

@@ -41,7 +41,7 @@ pub(super) enum Step {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Reason {
-    #[error("all members have the autopilot, so it keeps the present number of voters")]
+    #[error("all live members have the autopilot, so it keeps the present number of voters")]
     Adopted,
     #[error("the replica has been silent for --autopilot-replace-after")]
     DeadReplica,
@@ -93,7 +93,8 @@ impl Situation<'_> {
     }
 
     fn adoption(&self) -> Option<(Step, Reason)> {
-        let is_ready = self.all().all(|member| self.health(member).candidacy.has_autopilot);
+        let mut health = self.all().map(|member| self.health(member));
+        let is_ready = health.all(|it| it.candidacy.has_autopilot || it.is_dead);
         let voters = u32::try_from(self.members.voters()).ok()?;
         (is_ready && self.registry.voters == 0)
             .then(|| (self.record(|registry| registry.voters = voters), Reason::Adopted))
@@ -239,7 +240,7 @@ mod tests {
             let silent_since = (has('s') || has('d')).then_some(Time::ZERO);
             let (has_autopilot, priority) = (!has('m'), has('p').into());
             let candidacy =
-                Candidacy { has_autopilot, is_replica: false, priority, yields: has('y') };
+                Candidacy { has_autopilot, priority, yields: has('y'), ..Candidacy::default() };
             let good_rounds = silent_since.map_or(PROVEN_ROUNDS, |_| 0);
             health.insert(
                 NodeId(id),
@@ -268,6 +269,8 @@ mod tests {
     fn a_leader_takes_the_step_that_keeps_the_quorum() {
         for (voters, members, expected) in [
             (0, "v v vm l", "wait"),
+            (0, "v v vms", "wait"),
+            (0, "v v vmd", "want 3"),
             (0, "v v v l", "want 3"),
             (3, "v v v l", "wait"),
             (3, "v v vs l", "wait"),

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use state::Member;
 use tracing::info;
 
-use super::target::{apart, clear, open, open_to_restore};
+use super::target::{apart, clear, newest, open_to_restore};
 
 /// The revision rises by this, as Kubernetes recommends, and by [`BUMP_PER_SECOND`].
 const BUMP_MIN: u64 = 1_000_000_000;
@@ -26,10 +26,10 @@ const LEASE_TTL_S: i64 = 60;
 ///
 /// # Errors
 ///
-/// When it cannot be listed. A missing directory may be a disk that is not mounted.
+/// When it cannot be listed, or its disk is not mounted.
 pub async fn has_any(config: &BackupConfig) -> Result<bool, String> {
     let config = config.clone();
-    apart(async move || Ok(backup::newest(&open(&config)?).await?.is_some())).await
+    apart(async move || Ok(newest(&config).await?.is_some())).await
 }
 
 /// Writes the folder `member` of a cluster with these founders, at once or not at all.

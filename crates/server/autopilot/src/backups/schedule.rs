@@ -1,10 +1,11 @@
-//! Saves a backup whenever this member leads and the newest one is too old.
+//! Saves a backup whenever this member is in charge and the newest one is too old.
 //!
 //! The target itself says when the next backup is due, so a new leader continues the rhythm. If a
 //! former leader is still saving, the target accepts only one of both backups.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +17,13 @@ use host::Incident;
 use jiff::Timestamp;
 use metrics::Page;
 use parking_lot::Mutex;
+use pki::MachineDir;
 use services::Services;
 use tokio::time::timeout;
 use tracing::{info, warn};
+use upkeep::question::{Answer, Question};
 
-use super::target::{apart, clear, open};
+use super::target::{apart, clear, is_directory, newest, open};
 use crate::pilot::Pilot;
 
 /// The longest chain, as with `etcdctl backup save`. Retention deletes only whole chains.
@@ -68,12 +71,16 @@ impl Schedule {
         loop {
             let leads = leading.borrow_and_update().ready;
             let (this, own, services) = (self.clone(), pilot.clone(), services.clone());
-            let pause = match apart(async move || this.round(&own, services).await).await {
+            let round = apart(async move || this.round(&own, services).await);
+            let pause = match self.report_delays(&pilot, round).await {
                 Ok(due_in) => due_in.unwrap_or(retry / 4),
                 Err(error) => {
                     self.known.lock().failures += 1;
-                    let what =
-                        if leads { "failed to save a backup" } else { "failed to list backups" };
+                    let what = if leads {
+                        "failed to save a backup"
+                    } else {
+                        "failed to use --backup-target"
+                    };
                     warn!("error" = error, "{what}");
                     let text = format!("member {} {what}", pilot.handle.identity().node);
                     pilot.handle.note(&Incident::Backup(text), &error);
@@ -84,14 +91,43 @@ impl Schedule {
         }
     }
 
+    /// Waits for a round. A thread that hangs cannot be ended, so no second one is started.
+    async fn report_delays<T>(&self, pilot: &Pilot, round: impl Future<Output = T>) -> T {
+        let (mut round, patience) =
+            (pin!(round), self.config.interval.max(pilot.config.request_timeout()));
+        loop {
+            if let Ok(outcome) = timeout(patience, &mut round).await {
+                return outcome;
+            }
+            let why = "the target hangs, or a backup takes longer than --backup-interval";
+            warn!("reason" = why, "still waiting for --backup-target");
+            let text = format!("member {} waits for the target", pilot.handle.identity().node);
+            pilot.handle.note(&Incident::Backup(text), why);
+        }
+    }
+
+    /// Retention never empties a directory, so an empty one with the same path is another one.
+    fn check_unused(&self, pilot: &Pilot) -> Result<(), String> {
+        let (target, note) = (&self.config.target, notes(pilot).file(MachineDir::USED_TARGET));
+        if !pki::read(&note).is_ok_and(|used| used == *target) {
+            return Ok(());
+        }
+        Err(format!(
+            "{target} lacks the backups of this cluster: mount the disk that all members share; if \
+             the backups are lost, run `etcdctl backup save` once"
+        ))
+    }
+
     /// Returns the time until the next backup; `None` if it is overdue.
     async fn round(&self, pilot: &Pilot, services: Services) -> Result<Option<Duration>, String> {
         let scratch = pilot.config.data_dir.join("member/backup");
         let store = open(&self.config)?.with_scratch(scratch.clone());
-        // This fails for a missing directory, so no backup goes below a disk that is not mounted.
-        let newest = backup::newest(&store).await?;
+        let newest = newest(&self.config).await?;
+        if newest.is_none() {
+            self.check_unused(pilot)?;
+        }
         let due_in = newest.and_then(|newest| self.learn(pilot, &newest));
-        if due_in.is_some() || !pilot.handle.leading().ready {
+        if due_in.is_some() || !is_in_charge(pilot).await {
             return Ok(due_in);
         }
         clear(&scratch)?;
@@ -105,6 +141,10 @@ impl Schedule {
         let names =
             [pilot.cluster().0.history.clone(), pilot.handle.identity().cluster.to_string()];
         names.iter().find(|name| *name == backup.history())?;
+        let used = is_directory(&self.config).then_some(&*self.config.target);
+        if let Err(error) = notes(pilot).set(MachineDir::USED_TARGET, used) {
+            warn!("error" = %error, "failed to note that the target has backups");
+        }
         let mut known = self.known.lock();
         (known.saved, known.has_backup) = (backup.time, true);
         self.config.interval.checked_sub(age(backup.time))
@@ -155,6 +195,32 @@ impl Schedule {
             || format!("the data directory has {free} free bytes, and a backup needs {needed}");
         (free >= needed).then_some(()).ok_or_else(why)
     }
+}
+
+/// The leader saves the backups. If it has no target, the first member with one does. Voters come
+/// first, because they have the keys of the authorities.
+async fn is_in_charge(pilot: &Pilot) -> bool {
+    let (leading, question) = (pilot.handle.leading(), Question::Candidacy(()));
+    let Some(leader) = leading.leadership.leader.filter(|_| !leading.ready) else {
+        return leading.ready;
+    };
+    let saves = |answer: &Answer| match answer {
+        Answer::Candidacy(candidacy) => Some(candidacy.saves_backups),
+        _ => None,
+    };
+    if pilot.handle.ask(leader, question).await.as_ref().and_then(saves) != Some(false) {
+        return false;
+    }
+    let (answers, (_, members)) = (pilot.ask_all(question).await, pilot.cluster());
+    let able =
+        members.current.iter().filter(|(id, _)| answers.get(id).and_then(saves) == Some(true));
+    able.min_by_key(|(_, it)| it.is_learner)
+        .is_some_and(|(id, _)| *id == pilot.handle.identity().node)
+}
+
+/// Where the member notes its target. The directory of a machine outlives the data.
+fn notes(pilot: &Pilot) -> MachineDir {
+    pilot.machine_dir().unwrap_or_else(|_| MachineDir(pilot.config.data_dir.join("member")))
 }
 
 /// A time in the future counts by its distance, so that one wrong clock does not end all backups.

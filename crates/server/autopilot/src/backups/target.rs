@@ -2,10 +2,12 @@
 
 use std::thread;
 
-use backup::{BucketOptions, Identities, Recipients, Store};
+use backup::{BucketOptions, Identities, Manifest, Recipients, Store};
 use config::BackupConfig;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
+
+use super::mounts;
 
 /// Checks the flags, without any access to the target.
 ///
@@ -37,6 +39,20 @@ pub fn open(config: &BackupConfig) -> Result<Store, String> {
 pub fn open_to_restore(config: &BackupConfig) -> Result<Store, String> {
     let identities = config.identity_file.as_deref().map(Identities::read).transpose()?;
     Ok(open(config)?.with_identities(identities.unwrap_or_default()))
+}
+
+/// The newest backup. Fails for a directory that is missing, or whose disk is.
+pub(super) async fn newest(config: &BackupConfig) -> Result<Option<Manifest>, String> {
+    // This comes first, because an access can cause the mount.
+    let newest = backup::newest(&open(config)?).await;
+    if is_directory(config) {
+        mounts::check(config.target.as_ref())?;
+    }
+    Ok(newest?)
+}
+
+pub(super) fn is_directory(config: &BackupConfig) -> bool {
+    !config.target.contains("://")
 }
 
 /// Runs work on a new thread. If this future is dropped, the work is dropped when it next waits.

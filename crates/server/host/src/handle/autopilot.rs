@@ -69,6 +69,12 @@ impl Handle {
         self.0.latest.events.caused(incident, reason);
     }
 
+    /// The names of the last members whose removal this one has seen.
+    #[must_use]
+    pub fn former_names(&self) -> Vec<(NodeId, String)> {
+        self.0.latest.events.former_names()
+    }
+
     /// Records the changes of members and alarms from here on. The member must have caught up.
     pub fn note_changes(&self) {
         self.0.latest.events.follow_state();

@@ -23,6 +23,7 @@ struct Recorded {
     /// Before a member has caught up, it applies changes that have happened long ago.
     is_current: bool,
     leader: Option<NodeId>,
+    former_names: VecDeque<(NodeId, String)>,
     by_kind: BTreeMap<&'static str, VecDeque<ClusterEvent>>,
 }
 
@@ -38,11 +39,12 @@ impl Events {
     }
 
     /// Records a new leader. Only the leader itself knows that the first one is new.
-    pub(crate) fn elected(&self, own: NodeId, leader: NodeId) {
+    pub(crate) fn elected(&self, own: NodeId, leader: NodeId, drained: &[u64]) {
         let mut recorded = self.0.lock();
         let reason = match recorded.leader.replace(leader) {
             Some(former) if former == leader => return,
-            Some(former) => format!("member {former} stopped, or did not reach a quorum"),
+            Some(former) if drained.contains(&former.0) => format!("member {former} was drained"),
+            Some(former) => format!("member {former} yielded, stopped, or did not reach a quorum"),
             None if leader == own => "the cluster had no leader".to_owned(),
             None => return,
         };
@@ -61,6 +63,9 @@ impl Events {
         }
         for id in before.current.keys().filter(|id| !after.current.contains_key(id)) {
             self.seen(&Incident::Removed(*id), "");
+            let names = &mut self.0.lock().former_names;
+            names.truncate(KEPT_MAX - 1);
+            names.push_front((*id, before.current[id].name.clone()));
         }
     }
 
@@ -77,6 +82,10 @@ impl Events {
                 self.seen(&Incident::AlarmCleared(name, NodeId(alarm.member_id)), remedy);
             }
         }
+    }
+
+    pub(crate) fn former_names(&self) -> Vec<(NodeId, String)> {
+        self.0.lock().former_names.clone().into()
     }
 
     pub(crate) fn list(&self) -> Vec<ClusterEvent> {

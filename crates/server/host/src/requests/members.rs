@@ -11,7 +11,7 @@ use tracing::{error, warn};
 use units::NodeId;
 use upkeep::question::{Answer, Question};
 
-use super::Requests;
+use super::{Proposer, Requests};
 use crate::config::Config;
 use crate::error::{Error, TimeoutCause};
 use crate::latest::Latest;
@@ -47,7 +47,7 @@ impl MemberChanges {
         };
         match change {
             MemberChange::Promote { id } => self.promote(id, None).await,
-            _ => self.change_if_safe(&change).await,
+            _ => self.change_if_safe(&change, Proposer::AnyLeader).await,
         }
     }
 
@@ -56,7 +56,7 @@ impl MemberChanges {
     pub(crate) async fn add_spare(&self, learner: Member) -> Result<Arc<Members>, Error> {
         let change = MemberChange::Add(Member { is_learner: true, ..learner });
         let _adding = self.admit_learner(&change).await?;
-        self.requests.change(&change).await
+        self.requests.change(&change, Proposer::AnyLeader).await
     }
 
     /// Applies this member's limit of learners, where the state machine applies none. The guard
@@ -77,7 +77,11 @@ impl MemberChanges {
         }
     }
 
-    async fn change_if_safe(&self, change: &MemberChange) -> Result<Arc<Members>, Error> {
+    pub(crate) async fn change_if_safe(
+        &self,
+        change: &MemberChange,
+        proposer: Proposer,
+    ) -> Result<Arc<Members>, Error> {
         let node = self.latest.identity.node;
         let members = self.latest.peek(|state| Arc::clone(&state.members));
         let connected_for =
@@ -85,7 +89,7 @@ impl MemberChanges {
         self.rules
             .check(change, &members, connected_for)
             .inspect_err(|error| log_lines::members::unsafe_change(node, change, *error))?;
-        let outcome = self.requests.change(change).await;
+        let outcome = self.requests.change(change, proposer).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
             log_lines::members::decided(node, change);
         }
@@ -123,17 +127,29 @@ impl MemberChanges {
 
     /// Makes a learner a voter, on the leader.
     pub(crate) async fn promote_here(&self, id: NodeId) -> Result<Arc<Members>, Error> {
+        self.promote_as(id, Proposer::AnyLeader).await
+    }
+
+    pub(crate) async fn promote_as(
+        &self,
+        id: NodeId,
+        proposer: Proposer,
+    ) -> Result<Arc<Members>, Error> {
         if self.rules.members_register {
             return Err(Error::NotCapable);
         }
-        let promoted = self.promote_if_ready(id).await;
+        let promoted = self.promote_if_ready(id, proposer).await;
         if !matches!(promoted, Err(Error::NotLeader)) {
             self.metrics.promoted(promoted.as_ref().err().copied());
         }
         promoted
     }
 
-    async fn promote_if_ready(&self, id: NodeId) -> Result<Arc<Members>, Error> {
+    async fn promote_if_ready(
+        &self,
+        id: NodeId,
+        proposer: Proposer,
+    ) -> Result<Arc<Members>, Error> {
         let status = self.requests.status().await?;
         // Another member may have sent the question when this one still led.
         if status.consensus.leader != Some(self.latest.identity.node) {
@@ -155,6 +171,6 @@ impl MemberChanges {
             );
             return Err(Error::LearnerNotReady);
         }
-        self.change_if_safe(&MemberChange::Promote { id }).await
+        self.change_if_safe(&MemberChange::Promote { id }, proposer).await
     }
 }

@@ -7,8 +7,8 @@ use state::{Member, MemberChange};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::Requests;
 use super::handover::Handover;
+use super::{Proposer, Requests};
 use crate::config::Config;
 use crate::error::{Error, StopReason, TimeoutCause};
 use crate::latest::{JournalHealth, Latest};
@@ -64,7 +64,7 @@ impl Registration {
         let removal = MemberChange::Remove { id };
         let patience = self.config.consensus.election_timeout;
         tokio::select! {
-            left = timeout(patience, self.requests.change(&removal)) => {
+            left = timeout(patience, self.requests.change(&removal, Proposer::AnyLeader)) => {
                 if let Err(error) = left.unwrap_or(Err(Error::TimedOut(TimeoutCause::Unknown))) {
                     warn!("error" = %error, "failed to unregister local member; it will expire");
                 }
@@ -82,9 +82,11 @@ impl Registration {
                 self.latest.until_leading(|seen| seen.leadership.leader.is_some()).await;
                 return None;
             }
-            Effect::Propose(change) => {
-                self.requests.change(&change).await.map(|_| Event::Changed(change))
-            }
+            Effect::Propose(change) => self
+                .requests
+                .change(&change, Proposer::AnyLeader)
+                .await
+                .map(|_| Event::Changed(change)),
             Effect::Transfer(to) => self.handover.transfer(to).await.map(|()| Event::Done),
             effect => unreachable!("`run` takes {effect:?}"),
         };

@@ -43,6 +43,7 @@ pub(super) fn api_of(
         (introduction.steering.insert(Default::default()), &config.cluster.autopilot);
     steering.replace_after = settings.is_on.then_some(settings.replace_after);
     steering.priority = settings.leader_priority;
+    steering.saves_backups = settings.backups.is_some();
     handle.introduce(introduction);
     let api = Api::new(handle.clone(), limits, logins, stopping.clone())
         .with_facts(facts)

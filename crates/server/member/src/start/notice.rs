@@ -8,20 +8,20 @@
 use std::future::ready;
 use std::time::Duration;
 
-use autopilot::presence;
+use autopilot::{enrolment, presence};
 use axum::Router;
 use axum::http::StatusCode;
 use config::Config;
 use lifecycle::Notice;
 use lifecycle::canvass::Presence;
-use listen::{BindError, Bound, Options, Ports, Workers, for_all_clients};
+use listen::{BindError, Bound, Ports, Workers};
 use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use urls::Urls;
 
 use crate::ask::text_of;
-use crate::serving::ports;
+use crate::serving::{ports, with_guests};
 
 /// Without these headers, a peer would take the notice for a malformed message of gRPC.
 const FOR_GRPC: [(&str, &str); 2] =
@@ -38,6 +38,7 @@ pub(super) struct PeerPort {
     presence: watch::Sender<Presence>,
     /// The page that shows the presence.
     page: Router,
+    for_guests: Option<Router>,
     stop: watch::Sender<bool>,
     serving: JoinSet<()>,
 }
@@ -48,6 +49,7 @@ impl PeerPort {
         let (notice, stop) = (watch::Sender::new(Notice::Starting), watch::Sender::new(false));
         let presence = watch::Sender::new(Presence::Occupied("has data of etcd".into()));
         let page = presence::starting_page(config, presence.subscribe());
+        let machine_dir = config.cluster.autopilot.machine_dir.as_ref();
         Self {
             urls,
             ports,
@@ -55,6 +57,7 @@ impl PeerPort {
             notice,
             presence,
             page,
+            for_guests: machine_dir.map(|_| enrolment::starting_page()),
             stop,
             serving: JoinSet::new(),
         }
@@ -89,10 +92,9 @@ impl PeerPort {
         let pages = self.page.clone().fallback(move || {
             ready((StatusCode::SERVICE_UNAVAILABLE, FOR_GRPC, text_of(*current.borrow())))
         });
-        let options = Options::peers(acceptor.cloned());
+        let (routes, options) = with_guests(pages, self.for_guests.clone(), acceptor.cloned());
         let (workers, stop) = (Workers::threads(), self.stop.subscribe());
-        let serving =
-            bound.listen()?.serve(for_all_clients(pages), workers, options, stop, Duration::ZERO);
+        let serving = bound.listen()?.serve(routes, workers, options, stop, Duration::ZERO);
         self.serving.spawn(serving);
         Ok(())
     }

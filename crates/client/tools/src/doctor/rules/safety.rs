@@ -29,6 +29,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
     report.findings.extend(peers_without_tls(now));
     if let Some(schedule) = BackupSchedule::of(now) {
         scheduled_backup(schedule, report);
+        report.findings.extend(unread_backups(now, schedule));
     }
     if let Some(backups) = &options.backups {
         backup(now, backups, &options.thresholds, report);
@@ -184,6 +185,22 @@ fn scheduled_backup(schedule: BackupSchedule, report: &mut Report) {
     report
         .findings
         .push(finding.because([state, failures]).mend(advice, "etcdctl autopilot events"));
+}
+
+/// Backups would end when such a member leads.
+fn unread_backups(now: &Survey, schedule: BackupSchedule) -> Option<Finding> {
+    let limit_s = schedule.age_s.filter(|_| !schedule.is_overdue)? + 2.0 * schedule.interval_s;
+    let failing = now.measured().filter(|(_, page)| {
+        page.value("etcdd_backup_failures_total") > Some(0.0)
+            && (page.value("etcdd_backup_exists") == Some(0.0)
+                || page.value("etcdd_backup_age_seconds") > Some(limit_s))
+    });
+    let members = Vec::from_iter(failing.map(|(member, _)| member));
+    members.first()?;
+    let evidence = members.iter().map(|it| format!("{} fails to read the newest one", it.label()));
+    let advice = "mount the target there, and give the members' user one ID on all machines";
+    let finding = Finding::new(Check::BackupMissing, Severity::Warning, "members lack the backups");
+    Some(finding.because(evidence).of(members).mend(advice, "etcdctl autopilot events"))
 }
 
 fn backup(now: &Survey, backups: &Backups, thresholds: &Thresholds, report: &mut Report) {

@@ -1,0 +1,53 @@
+//! `-- --force-new-cluster`: continues from this machine's data after a lost quorum.
+//!
+//! A member runs with that flag in this process, so the flag never reaches the configuration.
+
+use autopilot::{Pilot, certificates, enrolment};
+use member::Member;
+
+use super::launch;
+use super::site::{self, Site, say};
+
+const FLAG: &str = "force-new-cluster";
+
+pub(super) fn is_requested(site: &Site<'_>) -> bool {
+    site.configuration().exists() && site.given.get(FLAG).is_some_and(|value| value == "true")
+}
+
+pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
+    let (directory, credential) = (&site.directory, site.credential(None)?);
+    if !site.has_data() {
+        return Err(format!("--{FLAG} needs this member's data; or restore a backup"));
+    }
+    if !directory.can_sign() {
+        return Err(certificates::KEYS_MISSING.into());
+    }
+    if let Ok((url, greeting)) =
+        enrolment::greet(&directory.peers()?, &directory.fingerprint()?).await
+        && greeting.has_quorum
+    {
+        return Err(format!("the cluster still works at {url}; omit --{FLAG}"));
+    }
+    let mut flags = site.stored()?;
+    flags.insert(FLAG.into(), "true".into());
+    let mut config = site::parse(&flags)?;
+    // Until the registry is changed, the other machines would count as removed by an operator.
+    let settings = &mut config.cluster.autopilot;
+    (settings.is_on, settings.machine_dir, settings.backups) = (false, None, None);
+    config.initial_cluster_token = pki::new_secret();
+    launch::stop_unit(site)?;
+    site::bind(&credential)?;
+    let member = Member::start(config.clone()).await.map_err(|error| error.to_string())?;
+    let (pilot, own) = (Pilot::new(member.handle(), &config), member.handle().identity().node.0);
+    let invited = pilot.change(|registry, _| {
+        for machine in registry.machines.iter().filter(|it| !it.is_revoked) {
+            if ![0, own].contains(&machine.member) && !registry.replaced.contains(&machine.member) {
+                registry.replaced.push(machine.member);
+            }
+        }
+        Ok(())
+    });
+    invited.await.map_err(|status| status.message().to_owned())?;
+    member.stop().await.map_err(|error| error.to_string())?;
+    say("This member is the only voter. The others join when their data directories are empty.")
+}
