@@ -3,14 +3,22 @@
 use std::fs;
 use std::path::PathBuf;
 
+use futures_util::stream;
 use integration::{
     Cluster, Consistency, Etcdctl, Joining, Member, Missing, PATIENCE, Relay, Server, eventually,
     skip,
 };
+use proto::etcdserverpb::watch_client::WatchClient;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use rustix::process::geteuid;
+use tokio::runtime::Runtime;
+use tonic::transport::Endpoint;
+use tonic::{Code, Request};
 
 use crate::disk_full::Disk;
 use crate::doctor::members::set_faults;
+use crate::gateway;
 use crate::migration::put;
 
 const DIVERTING: &str = "sending clients to other members";
@@ -160,6 +168,33 @@ fn a_client_behind_the_gateway_that_requires_a_leader_finds_one() {
     eventually(PATIENCE, "a renewal at another member", || {
         let renewals = holder.lines().iter().filter(|line| line.contains("keepalived")).count();
         if renewals > 1 { Ok(()) } else { Err(holder.tail(3)) }
+    });
+}
+
+#[test]
+fn a_watcher_whose_login_the_member_has_missed_is_sent_away_and_not_denied() {
+    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--bcrypt-cost=4"]);
+    let urls = cluster.endpoints();
+    gateway::log_in(&urls[0]);
+    fs::write(&cut, "").expect("the folder is writable");
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    let login = gateway::call(&urls[1], "auth/authenticate", r#"{"name":"root","password":"r"}"#);
+    let token = login["token"].as_str().expect("it is text");
+    let request_union = Some(RequestUnion::CreateRequest(WatchCreateRequest::default()));
+    let endpoint = Endpoint::from_shared(urls[0].clone()).expect("it is a URL");
+    Runtime::new().expect("threads start").block_on(async {
+        let mut client = WatchClient::new(endpoint.connect().await.expect("the member listens"));
+        // A stream may end before the member has read its request.
+        for _ in 0..5 {
+            let create = WatchRequest { request_union: request_union.clone() };
+            let mut request = Request::new(stream::iter([create]));
+            for (name, value) in [("token", token), (proto::FAILOVER_HEADER, "1")] {
+                request.metadata_mut().insert(name, value.parse().expect("it is ASCII"));
+            }
+            let mut responses = client.watch(request).await.expect("it begins").into_inner();
+            let end = responses.message().await.expect_err("the watcher gets no answer");
+            assert_eq!(end.code(), Code::Unavailable, "{end}");
+        }
     });
 }
 

@@ -190,11 +190,19 @@ impl Watching {
     }
 
     async fn take(&mut self, request: WatchRequest) -> Result<(), Status> {
-        if let Some(RequestUnion::CreateRequest(request)) = &request.request_union
-            && let Err(status) = self.admit(request).await
-        {
-            self.denied = Some(encode::denied(&status, self.service.header()));
-            return Ok(());
+        if let Some(RequestUnion::CreateRequest(request)) = &request.request_union {
+            // A member that is behind waits here for the login that has made the caller's token.
+            // After that wait it would deny the watcher, and Go's client would not resume it.
+            let permitted = tokio::select! {
+                biased;
+                permitted = permit_watcher(&self.service, &self.caller, request) => permitted,
+                status = self.end.wait() => return Err(status),
+                status = &mut self.diverted => return Err(status),
+            };
+            if let Err(status) = permitted.and_then(|identity| self.admit(&identity, request)) {
+                self.denied = Some(encode::denied(&status, self.service.header()));
+                return Ok(());
+            }
         }
         self.pass_on(request).map_err(error::of_host)?;
         self.unconfirmed += 1;
@@ -204,9 +212,8 @@ impl Watching {
         Ok(())
     }
 
-    /// Checks the permission for a watcher, and takes a place for it.
-    async fn admit(&mut self, request: &WatchCreateRequest) -> Result<(), Status> {
-        let identity = permit_watcher(&self.service, &self.caller, request).await?;
+    /// Takes a place for a watcher, within the limits of its user.
+    fn admit(&mut self, identity: &Identity, request: &WatchCreateRequest) -> Result<(), Status> {
         self.flow = self.service.queues.flow(&self.caller, identity.user());
         if std::mem::replace(&mut self.has_created, true) && self.service.has_user_limits() {
             self.service.check_rate(identity.user())?;
