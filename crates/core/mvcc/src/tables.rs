@@ -95,7 +95,7 @@ pub const PLAIN_KEY_BYTES_MAX: usize =
 /// the engine became cheaper, this limit could be lower.
 pub(crate) const HEAD_BYTES_MAX: usize = 512;
 
-/// A new head is whole only if copies of its size for all living keys fit into this many bytes.
+/// A new key's head is whole only if copies of its size for all living keys fit into these bytes.
 /// That holds for about 500,000 keys with values of 256 bytes, and for more keys with smaller ones.
 ///
 /// Copies in a store of any size would need more disk space than etcd: 837 MiB against 725 for a
@@ -283,6 +283,18 @@ fn parse_head(value: &[u8]) -> Option<(Head, Option<Whole<'_>>)> {
     (kind == SHORT).then_some((Head { at, life: Some(life), bytes }, None))
 }
 
+/// Whether a record is also stored in its head, in a store with this many living keys.
+///
+/// A store that has outgrown the limit must not lose all its copies as its keys are overwritten. So
+/// the share of overwritten keys that fits is copied. Less than half would gain too little.
+fn is_copied(at: RevisionKey, record: &KeyValue<'_>, keys: u64) -> bool {
+    let all = keys.saturating_mul(record.len() as u64);
+    // Multiples of the golden ratio spread successive versions evenly.
+    let lot = (at.main.0.cast_unsigned() + u64::from(at.sub)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let is_chosen = || all <= 2 * COPIES_BYTES_MAX && ((lot >> 32) * all) >> 32 < COPIES_BYTES_MAX;
+    record.len() <= HEAD_BYTES_MAX && (all <= COPIES_BYTES_MAX || record.version > 1 && is_chosen())
+}
+
 /// Encodes the entry of a living key in `heads`, in a store with this many living keys. Returns the
 /// key and the value of the entry.
 pub(crate) fn write_head(
@@ -291,8 +303,7 @@ pub(crate) fn write_head(
     record: &KeyValue<'_>,
     keys: u64,
 ) -> (Bytes, Bytes) {
-    if record.len() > HEAD_BYTES_MAX || keys.saturating_mul(record.len() as u64) > COPIES_BYTES_MAX
-    {
+    if !is_copied(at, record, keys) {
         let numbers = [
             record.modified.0.cast_unsigned(),
             record.create.0.cast_unsigned(),

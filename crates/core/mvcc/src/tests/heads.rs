@@ -187,6 +187,23 @@ fn a_store_that_is_too_large_for_copies_of_some_values_still_copies_smaller_ones
 }
 
 #[test]
+fn a_store_just_above_the_limit_keeps_most_copies_when_its_keys_are_overwritten() {
+    let mut world = World::new();
+    // Each record has 13 bytes, so 15 of these 20 fit.
+    let keys: Vec<String> = (10..30).map(|number| number.to_string()).collect();
+    for key in keys.iter().chain(&keys) {
+        world.run(&[put(key, "1")]);
+    }
+    let (counting, snapshot) = Counting::of(&world);
+    let reader = snapshot.reader();
+    for key in &keys {
+        assert!(reader.get(key.as_bytes(), reader.newest()).expect("no faults").is_some());
+    }
+    let (_, versions) = counting.taken();
+    assert!((4..=6).contains(&versions), "{versions} keys have no copy");
+}
+
+#[test]
 fn a_cache_with_little_memory_keeps_fewer_heads() {
     let cached = |heads| {
         let mut world = World::new();
