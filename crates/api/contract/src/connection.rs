@@ -7,7 +7,8 @@
 //!
 //! Changes for watchers are counted apart from answers. So a program that reads its changes slowly
 //! still gets answers to the calls that it makes meanwhile. `crates/core/watch/src/stream.rs`
-//! limits the changes that wait before they are encoded.
+//! limits the changes that wait before they are encoded. Ranges of several keys are counted apart
+//! too, so that writes and reads of one key do not wait until long lists are sent.
 //!
 //! The connections of a member also draw from its memory budget; see [`ConnectionBudget::within`].
 
@@ -82,6 +83,7 @@ impl Connection {
 pub struct ConnectionBudget {
     answers: Sending,
     changes: Sending,
+    ranges: Sending,
     reads: Semaphore,
     /// A permit for each KiB.
     unfinished: Semaphore,
@@ -108,6 +110,8 @@ pub enum PayloadKind {
     Answer,
     /// Changes for a watcher.
     Changes,
+    /// The answer to a range of several keys.
+    Range,
 }
 
 /// Counts bytes until this is dropped.
@@ -134,6 +138,7 @@ impl Default for ConnectionBudget {
         Self {
             answers: Sending::default(),
             changes: Sending::default(),
+            ranges: Sending::default(),
             reads: Semaphore::new(READS_MAX),
             unfinished: Semaphore::new(UNFINISHED_KIB_MAX as usize),
             waiting: Semaphore::new(WAITING_MAX),
@@ -167,6 +172,7 @@ impl ConnectionBudget {
     /// The same for the answer of a long read. Keep the returned value until the answer is made.
     pub async fn for_a_long_answer(&self) -> SemaphorePermit<'_> {
         let read = self.reads.acquire().await.expect(OPEN);
+        self.to_send(PayloadKind::Range).await;
         self.to_send(PayloadKind::Answer).await;
         read
     }
@@ -191,6 +197,7 @@ impl ConnectionBudget {
         match kind {
             PayloadKind::Answer => &self.answers,
             PayloadKind::Changes => &self.changes,
+            PayloadKind::Range => &self.ranges,
         }
     }
 
@@ -271,7 +278,7 @@ impl Unsent {
         }
         connection.budget.sending(kind).bytes.fetch_add(bytes, Ordering::Relaxed);
         let purpose = match kind {
-            PayloadKind::Answer => Purpose::Answer,
+            PayloadKind::Answer | PayloadKind::Range => Purpose::Answer,
             PayloadKind::Changes => Purpose::Watch,
         };
         let mut grant = Grant::default();
@@ -312,6 +319,17 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+
+    #[test]
+    fn unsent_ranges_delay_only_long_reads() {
+        let connection = Arc::<Connection>::default();
+        let range = Unsent::new(&connection, PayloadKind::Range, UNSENT_BYTES_MAX);
+        assert!(connection.budget.to_send(PayloadKind::Answer).now_or_never().is_some());
+        let mut long = Box::pin(connection.budget.for_a_long_answer());
+        assert!((&mut long).now_or_never().is_none());
+        drop(range);
+        assert!(long.now_or_never().is_some());
+    }
 
     #[test]
     fn requests_wait_until_answers_are_sent() {

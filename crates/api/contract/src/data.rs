@@ -47,6 +47,22 @@ impl Data {
     pub fn count(&mut self, unsent: Option<Unsent>) {
         self.unsent = unsent.map(Box::new);
     }
+
+    /// Takes at most so many bytes from the front, without a copy. The last bytes keep the count.
+    #[must_use]
+    pub fn take_front(&mut self, mut bytes_max: usize) -> Self {
+        if self.remaining() <= bytes_max {
+            return std::mem::take(self);
+        }
+        let mut pieces = Vec::new();
+        while bytes_max > 0 {
+            let piece = self.first.slice(..bytes_max.min(self.first.len()));
+            bytes_max -= piece.len();
+            self.advance(piece.len());
+            pieces.push(piece);
+        }
+        pieces.into()
+    }
 }
 
 impl Buf for Data {
@@ -119,6 +135,17 @@ mod tests {
                 }
                 assert_eq!(data.copy_to_bytes(data.remaining()), whole[first + second..]);
             }
+        }
+    }
+
+    #[test]
+    fn the_front_is_taken_in_any_size() {
+        for size in 1..20 {
+            let mut data = data();
+            for wanted in PIECES.concat().chunks(size) {
+                assert_eq!(seen(&data.take_front(size), 8), wanted);
+            }
+            assert!(!data.has_remaining());
         }
     }
 

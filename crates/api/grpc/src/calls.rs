@@ -160,7 +160,7 @@ impl Routes {
             }
             Err(status) => Err(status),
         };
-        let took = call.began().elapsed();
+        let (took, payload) = (call.began().elapsed(), notes.payload());
         if took > *slow_request {
             let bytes = answer.as_ref().map_or(0, |answer| answer.body().message_bytes());
             notes.log(method, caller.connection.address, took, bytes);
@@ -170,7 +170,7 @@ impl Routes {
                 let bytes = answer.body().message_bytes();
                 monitor.sent(method, bytes);
                 hooks.sent(&caller.connection, bytes);
-                let answer = answer.map(|body| body.counted(&caller.connection));
+                let answer = answer.map(|body| body.counted(&caller.connection, payload));
                 if !answer.body().is_whole() {
                     return answer.map(|body| body.monitored(call.kept(monitor)));
                 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
+use proto::etcdserverpb::RangeRequest;
 use proto::{Method, OwnMethod};
 use services::{Caller, PayloadKind};
 use tonic::Status;
@@ -31,12 +32,13 @@ type Call = for<'a> fn(&'a Routes, Method, &'a Caller, Bytes) -> Result<Called<'
 macro_rules! unary {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
-        $service:ident, $call:ident, $answer:ident => $frame:expr
+        $service:ident, $call:ident, $is_range:expr, $answer:ident => $frame:expr
     ) => {{
         let (message, _grant) = $routes.read($caller, $request).await?;
         $notes.request = message.clone();
         let request = $routes.decode($method, $caller, message)?;
-        $caller.connection.budget.to_send(PayloadKind::Answer).await;
+        $notes.is_range = $is_range(&request);
+        $caller.connection.budget.to_send($notes.payload()).await;
         let $answer = $routes.services.$service.$call($caller, request).await?;
         $notes.count = $answer.count();
         $frame
@@ -49,7 +51,7 @@ macro_rules! often {
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
         $service:ident, $call:ident
     ) => {
-        unary!($routes, $method, $caller, $request, $notes, $service, $call, answer => {
+        unary!($routes, $method, $caller, $request, $notes, $service, $call, never, answer => {
             let bytes = answer.encoded_len();
             encoded(bytes, move || unary::response(&answer), &$caller.connection).await
         })
@@ -62,7 +64,7 @@ macro_rules! range {
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
         $service:ident, $call:ident
     ) => {
-        unary!($routes, $method, $caller, $request, $notes, $service, $call, answer => {
+        unary!($routes, $method, $caller, $request, $notes, $service, $call, has_end, answer => {
             unary::spliced_range(answer)
         })
     };
@@ -197,6 +199,14 @@ impl Routes {
             encoded(bytes, encode, &caller.connection).await
         })
     }
+}
+
+fn has_end(request: &RangeRequest) -> bool {
+    !request.range_end.is_empty()
+}
+
+fn never<T>(_: &T) -> bool {
+    false
 }
 
 fn unencoded(answer: impl Message + 'static) -> Unencoded {

@@ -8,14 +8,14 @@ use std::task::{Context, Poll};
 
 use axum::body::HttpBody;
 use axum::http::HeaderMap;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use http_body::Frame;
 use prost::Message;
 use services::{Messages, WatchPiece};
 use tonic::Status;
 
-use crate::unary::prefixed;
+use crate::unary::{PREFIX_BYTES, prefix};
 
 /// Messages that are ready are joined up to this size, because each frame has a cost of its own.
 const JOINED_BYTES_MAX: usize = 32 << 10;
@@ -42,7 +42,7 @@ impl HttpBody for Frames {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let mut buffer = BytesMut::new();
+        let mut buffer = Vec::new();
         while buffer.len() < JOINED_BYTES_MAX
             && let Some(pieces) = &mut self.pieces
             && let Poll::Ready(piece) = pieces.poll_next_unpin(context)
@@ -53,7 +53,7 @@ impl HttpBody for Frames {
             }
         }
         if !buffer.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(buffer.freeze()))));
+            return Poll::Ready(Some(Ok(Frame::data(buffer.into()))));
         }
         if self.pieces.is_some() {
             return Poll::Pending;
@@ -71,15 +71,12 @@ impl HttpBody for Frames {
 
 fn append(
     WatchPiece { fields, begins, .. }: &WatchPiece,
-    buffer: &mut BytesMut,
+    buffer: &mut Vec<u8>,
 ) -> Result<(), Status> {
-    let bytes = fields.encoded_len();
-    match begins {
-        Some(length) if buffer.is_empty() => *buffer = prefixed(*length, bytes)?,
-        Some(length) => buffer.extend_from_slice(&prefixed(*length, 0)?),
-        None => {}
+    buffer.reserve(PREFIX_BYTES + fields.encoded_len());
+    if let Some(length) = begins {
+        buffer.extend_from_slice(&prefix(*length)?);
     }
-    buffer.reserve(bytes);
-    fields.encode(buffer).expect("the buffer has room for it");
+    fields.encode_raw(buffer);
     Ok(())
 }

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use prost::Message;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use proto::{Method, describe, spliced};
-use services::SplicedRange;
+use services::{PayloadKind, SplicedRange};
 use tracing::warn;
 
 /// What a call about keys notes for that line. Its request is decoded again only if it is slow.
@@ -17,6 +17,8 @@ pub(crate) struct Notes {
     pub(crate) request: Bytes,
     /// See [`Counted::count`].
     pub(crate) count: i64,
+    /// Whether the call reads a range of several keys.
+    pub(crate) is_range: bool,
 }
 
 /// The answer to a call about keys.
@@ -50,6 +52,11 @@ impl Counted for spliced::TxnResponse {
 }
 
 impl Notes {
+    /// How the connection counts the answer.
+    pub(crate) fn payload(&self) -> PayloadKind {
+        if self.is_range { PayloadKind::Range } else { PayloadKind::Answer }
+    }
+
     /// Logs a call whose answer has so many bytes.
     #[cold]
     pub(crate) fn log(
@@ -60,7 +67,7 @@ impl Notes {
         answer_bytes: usize,
     ) {
         let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
-        let Self { request, count } = self;
+        let Self { request, count, .. } = self;
         let (bytes, answer_bytes) = (signed(request.len()), signed(answer_bytes));
         let described = match method {
             Method::KvRange => RangeRequest::decode(request)

@@ -36,6 +36,10 @@ const ANSWER_BYTES_MAX: u32 = i32::MAX.unsigned_abs();
 /// less than to send the pieces.
 const WHOLE_BYTES_MAX: usize = 16 << 10;
 
+/// A long message is given to `h2` in slices of this size. `h2` assigns the connection's window to
+/// the bytes that it has, in their order, so a short answer would wait for whole messages.
+const SLICE_BYTES: usize = 128 << 10;
+
 /// Room for a range's header: four numbers.
 const HEADER_BYTES: usize = 48;
 
@@ -79,13 +83,13 @@ impl Default for Body {
 
 impl Body {
     /// Counts a message as unsent until the client has received it.
-    pub(crate) fn counted(mut self, connection: &Arc<Connection>) -> Self {
+    pub(crate) fn counted(mut self, connection: &Arc<Connection>, kind: PayloadKind) -> Self {
         let data = match &mut self.0 {
             Payload::Message(data) => data,
             Payload::Begun(begun) => &mut begun.first,
             _ => return self,
         };
-        data.count(Unsent::new(connection, PayloadKind::Answer, data.remaining()));
+        data.count(Unsent::new(connection, kind, data.remaining()));
         self
     }
 
@@ -145,10 +149,13 @@ impl HttpBody for Body {
         if let Payload::Begun(begun) = content {
             let Begun { first, rest, call } = &mut **begun;
             if first.has_remaining() {
-                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(first)))));
+                return Poll::Ready(Some(Ok(Frame::data(first.take_front(SLICE_BYTES)))));
             }
             let sent = match ready!(rest.pieces.as_mut().poll_next(context)) {
-                Some(Ok(piece)) => return Poll::Ready(Some(Ok(Frame::data(piece)))),
+                Some(Ok(piece)) => {
+                    *first = piece;
+                    return Poll::Ready(Some(Ok(Frame::data(first.take_front(SLICE_BYTES)))));
+                }
                 Some(Err(status)) => Err(status),
                 None => Ok(()),
             };
@@ -162,6 +169,11 @@ impl HttpBody for Body {
                 return Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))));
             }
             *content = Payload::WentWell;
+        }
+        if let Payload::Message(message) = content
+            && message.remaining() > 2 * SLICE_BYTES
+        {
+            return Poll::Ready(Some(Ok(Frame::data(message.take_front(SLICE_BYTES)))));
         }
         let frame = match std::mem::replace(content, Payload::Done) {
             Payload::Message(message) => {
@@ -292,9 +304,12 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
 /// etcd's status for a message that is too long.
 pub(crate) fn response(message: &impl Message) -> Result<Response<Body>, Status> {
     let bytes = message.encoded_len();
-    let mut buffer = prefixed(bytes, bytes)?;
-    message.encode(&mut buffer).expect("the buffer has room for it");
-    Ok(sent(Payload::Message(buffer.freeze().into())))
+    let prefix = prefix(bytes)?;
+    // Single bytes are appended faster to a vector than to a `BytesMut`.
+    let mut buffer = Vec::with_capacity(PREFIX_BYTES + bytes);
+    buffer.extend_from_slice(&prefix);
+    message.encode_raw(&mut buffer);
+    Ok(sent(Payload::Message(Bytes::from(buffer).into())))
 }
 
 /// The same for a range. The records of a long range are not copied.
@@ -330,16 +345,23 @@ pub(crate) fn spliced_range(answer: SplicedRange) -> Result<Response<Body>, Stat
 ///
 /// etcd's status for a message that is too long.
 pub fn prefixed(length: usize, room: usize) -> Result<BytesMut, Status> {
+    let prefix = prefix(length)?;
+    let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + room);
+    buffer.extend_from_slice(&prefix);
+    Ok(buffer)
+}
+
+/// The prefix of a message of this length, or etcd's status if it is too long.
+pub(crate) fn prefix(length: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     let Some(length) = u32::try_from(length).ok().filter(|length| *length <= ANSWER_BYTES_MAX)
     else {
         return Err(Status::resource_exhausted(format!(
             "grpc: trying to send message larger than max ({length} vs. {ANSWER_BYTES_MAX})"
         )));
     };
-    let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + room);
-    buffer.put_u8(0);
-    buffer.put_u32(length);
-    Ok(buffer)
+    let mut prefix = [0; PREFIX_BYTES];
+    prefix[1..].copy_from_slice(&length.to_be_bytes());
+    Ok(prefix)
 }
 
 fn sent(message: Payload) -> Response<Body> {

@@ -117,7 +117,7 @@ impl Kv {
                         let (chunk, rest) = chunk?;
                         let bytes = chunk.encoded_len();
                         service.shared.activity.count_key(&key, || sent(bytes));
-                        Some((chunk, (rest, Unsent::new(&connection, PayloadKind::Answer, bytes))))
+                        Some((chunk, (rest, Unsent::new(&connection, PayloadKind::Range, bytes))))
                     })
                 });
                 task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(error::stopped()))

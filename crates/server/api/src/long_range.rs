@@ -101,7 +101,7 @@ impl Kv {
             });
             (piece, next) = read.await.map_err(error::of_read)?;
             let mut data = Data::from(piece.into_pieces(BytesMut::new()));
-            data.count(Unsent::new(connection, PayloadKind::Answer, data.remaining()));
+            data.count(Unsent::new(connection, PayloadKind::Range, data.remaining()));
             place.send(data);
         }
         Ok(())
