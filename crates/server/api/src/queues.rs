@@ -3,21 +3,29 @@
 //! Each kind of work has a [`Lane`] with a capacity. Work beyond it waits in a fair queue.
 //! Keep-alives, health checks, raft, and what the member proposes itself use no lane.
 
+mod window;
+
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use scheduler::fair::{Begun, FairQueue, Flow};
 use services::Caller;
 use tokio::sync::{Semaphore, oneshot};
 
-/// The weight of the proposals in flight. This is enough for 1,000 small puts, and little enough
-/// to be committed in about 10 ms, for which a quiet client's write or read may wait.
+use self::window::Widening;
+
+/// The least weight of the proposals in flight. This is enough for 1,000 small puts, and little
+/// enough to be committed in about 10 ms, for which a quiet client's write or read may wait.
 const WINDOW_BYTES: usize = 1 << 20;
+
+/// The leader's room for uncommitted entries must hold so many windows. Each member has one, and
+/// may exceed it by a proposal.
+const WINDOWS_PER_LEADER: usize = 32;
 
 /// Further weight for clients that have no proposal in flight. Their writes wait only for the
 /// proposals in flight, and not for a turn before that.
@@ -51,13 +59,14 @@ pub(crate) struct Queues {
 
 impl Queues {
     /// Both lanes of reads together stay within the `reads_max` reads that the member runs at once.
-    pub(crate) fn new(reads_max: usize) -> Self {
+    pub(crate) fn new(reads_max: usize, uncommitted_bytes_max: usize) -> Self {
+        let wider = (uncommitted_bytes_max / WINDOWS_PER_LEADER).saturating_sub(WINDOW_BYTES);
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let long = (processors - 1).min((reads_max / 2).saturating_sub(2));
         Self {
             short_reads: Lane::new(reads_max / 2, 0, Charge::Time),
             long_reads: Lane::new(long, 1, Charge::Time),
-            proposals: Lane::new(WINDOW_BYTES, WINDOW_SPARE_BYTES, Charge::Weight),
+            proposals: Lane::widening(WINDOW_BYTES, WINDOW_SPARE_BYTES, Charge::Weight, wider),
             logins: Lane::new(processors / 2, 0, Charge::Time),
             hashes: Arc::new(Semaphore::new(1)),
             unmeasured: AtomicU64::new(0),
@@ -87,6 +96,8 @@ enum Charge {
 pub(crate) struct Lane {
     /// A turn begins while the load is below this. Its own weight does not matter.
     capacity: usize,
+    /// Adds to the capacity.
+    widening: Widening,
     /// Further capacity for clients that have no turn.
     spare: usize,
     charge: Charge,
@@ -106,14 +117,26 @@ struct Waiter {
 pub(crate) struct Turn {
     lane: Arc<Lane>,
     weight: usize,
+    /// The load when the turn began.
+    ahead: usize,
     /// `None` if the request has not passed the queue. Boxed, so that futures stay small.
     queued: Option<Box<(Begun, Instant)>>,
 }
 
 impl Lane {
     fn new(capacity: usize, spare: usize, charge: Charge) -> Arc<Self> {
+        Self::widening(capacity, spare, charge, 0)
+    }
+
+    /// A lane whose capacity can grow by `wider`; see [`Turn::committed_after`].
+    fn widening(capacity: usize, spare: usize, charge: Charge, wider: usize) -> Arc<Self> {
+        let widening = Widening::up_to(wider);
         let (load, waiting, queue) = Default::default();
-        Arc::new(Self { capacity: capacity.max(1), spare, charge, load, waiting, queue })
+        Arc::new(Self { capacity: capacity.max(1), widening, spare, charge, load, waiting, queue })
+    }
+
+    fn capacity(&self) -> usize {
+        self.capacity + self.widening.bytes()
     }
 
     /// A turn, if the lane has room and no request waits. This takes no lock, and charges no
@@ -123,8 +146,8 @@ impl Lane {
             return None;
         }
         let load = self.load.fetch_add(weight, SeqCst);
-        let turn = Turn { lane: Arc::clone(self), weight, queued: None };
-        (load < self.capacity).then_some(turn)
+        let turn = Turn { lane: Arc::clone(self), weight, ahead: load, queued: None };
+        (load < self.capacity()).then_some(turn)
     }
 
     /// Waits for a turn; `None` if too many requests wait.
@@ -158,18 +181,25 @@ impl Lane {
         let mut queue = self.queue.lock();
         loop {
             let (begun, Waiter { weight, sender }) = match self.load.load(SeqCst) {
-                load if load < self.capacity => queue.pop()?,
-                load if load < self.capacity + self.spare => queue.pop_of_idle_client()?,
+                load if load < self.capacity() => queue.pop()?,
+                load if load < self.capacity() + self.spare => queue.pop_of_idle_client()?,
                 _ => return None,
             };
             self.waiting.store(queue.len(), SeqCst);
             if !sender.is_closed() {
-                self.load.fetch_add(weight, SeqCst);
+                let ahead = self.load.fetch_add(weight, SeqCst);
                 let queued = Some(Box::new((begun, Instant::now())));
-                return Some((sender, Turn { lane: Arc::clone(self), weight, queued }));
+                return Some((sender, Turn { lane: Arc::clone(self), weight, ahead, queued }));
             }
             queue.finish(begun, 0);
         }
+    }
+}
+
+impl Turn {
+    /// Ends the turn of a proposal that has succeeded in this time.
+    pub(crate) fn committed_after(self, took: Duration) {
+        self.lane.widening.learn(self.weight, self.ahead, took);
     }
 }
 
@@ -236,10 +266,19 @@ mod tests {
 
     #[test]
     fn a_quiet_client_proposes_while_a_greedy_one_fills_the_window() {
-        let lane = Queues::new(16).proposals;
+        let lane = Queues::new(16, 0).proposals;
         let _window = turn(lane.enter(Flow::new(1, 1), WINDOW_BYTES));
         let _greedy = waiting(&lane, 1);
         drop(turn(lane.enter(Flow::new(2, 2), 1)));
+    }
+
+    #[test]
+    fn more_proposals_are_in_flight_over_a_long_link() {
+        let lane = Queues::new(16, 256 << 20).proposals;
+        let fitting = || std::iter::from_fn(|| lane.try_enter(256 << 10)).collect::<Vec<_>>();
+        assert_eq!(fitting().len(), 4);
+        lane.try_enter(1).unwrap().committed_after(std::time::Duration::from_millis(30));
+        assert_eq!(fitting().len(), 16);
     }
 
     #[test]

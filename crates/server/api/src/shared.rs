@@ -93,7 +93,10 @@ impl Shared {
         }
         Self {
             ends: Ends::new(handle.clone(), options.election_timeout, stopping),
-            queues: Arc::new(Queues::new(handle.config().reads_max)),
+            queues: Arc::new(Queues::new(
+                handle.config().reads_max,
+                handle.config().consensus.limits.uncommitted_bytes_max,
+            )),
             handle,
             options,
             learner_serves: false,
@@ -166,6 +169,7 @@ impl Shared {
 
     /// Proposes a command, and waits until it is applied. It waits in no queue; the commands of
     /// clients use [`propose_for`](Self::propose_for).
+    #[inline]
     pub(crate) fn propose(
         &self,
         command: Command,

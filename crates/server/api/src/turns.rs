@@ -7,7 +7,7 @@
 
 use std::hint::black_box;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use budget::{Exhausted, Grant, Purpose};
 use futures_util::FutureExt;
@@ -92,10 +92,7 @@ impl Shared {
         };
         let weight = PROPOSAL_BYTES + bytes;
         if let Some(turn) = self.queues.proposals.try_enter(weight) {
-            return Either::Left(self.propose(command).map(move |outcome| {
-                drop(turn);
-                outcome
-            }));
+            return Either::Left(self.propose_in(turn, command));
         }
         let user = command.header.as_ref().map_or("", |header| header.username.as_str());
         let flow = self.queues.flow(caller, user);
@@ -199,6 +196,20 @@ impl Shared {
         self.handle.memory().take(purpose, bytes).await.map_err(services::exhausted)
     }
 
+    #[inline]
+    fn propose_in(
+        &self,
+        turn: Turn,
+        command: Command,
+    ) -> impl Future<Output = Result<Verdict, Status>> + Send {
+        let began = Instant::now();
+        self.propose(command).inspect(move |outcome| {
+            if outcome.is_ok() {
+                turn.committed_after(began.elapsed());
+            }
+        })
+    }
+
     async fn propose_later(
         &self,
         flow: Flow,
@@ -207,8 +218,7 @@ impl Shared {
     ) -> Result<Verdict, Status> {
         let proposed = async {
             let turn = self.queues.proposals.enter(flow, weight).await;
-            let _turn = turn.ok_or_else(error::too_many_requests)?;
-            self.propose(command).await
+            self.propose_in(turn.ok_or_else(error::too_many_requests)?, command).await
         };
         timeout(self.handle.config().request_timeout, proposed).await.unwrap_or_else(|_| {
             Err(self.leader().map_or_else(error::deadline_exceeded, |_| error::timed_out()))
