@@ -51,8 +51,8 @@ pub struct Small {
     #[arg(long, default_value = "1,3", value_delimiter = ',', action = Set)]
     #[arg(value_parser = within(1..))]
     members: Vec<usize>,
-    /// The duration of the measurement.
-    #[arg(long, default_value = "80", value_parser = seconds)]
+    /// The duration of the measurement. The default contains one sync of a quiet member's engine.
+    #[arg(long, default_value = "240", value_parser = seconds)]
     seconds: Duration,
 }
 

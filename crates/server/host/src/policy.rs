@@ -12,6 +12,8 @@ pub(crate) struct ConsensusPolicy {
     pub(crate) needs_quorum: bool,
     /// Whether the next start uses the engine of a member that was removed.
     pub(crate) reuses_engine: bool,
+    /// Whether the next start finds the entries that the engine lacks in its own log.
+    pub(crate) restarts_from_log: bool,
     /// Whether the cluster can be opened for etcd.
     pub(crate) can_admit_etcd: bool,
 }
@@ -23,6 +25,7 @@ impl ConsensusPolicy {
             members_register: has_journal,
             needs_quorum: !has_journal,
             reuses_engine: has_journal,
+            restarts_from_log: !has_journal,
             can_admit_etcd: !has_journal,
         }
     }

@@ -3,6 +3,9 @@
 //! A crash loses what the engine had not synced, and the member applies it again from the log. The
 //! time between two syncs therefore decides only how much of the log is kept, and how much a start
 //! applies again.
+//!
+//! A sync writes several files, however little has changed. A member with a durable log therefore
+//! puts it off while it has applied only a few writes of keys and leases.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +13,7 @@ use std::time::Duration;
 
 use backend::Fault;
 use node::{Event, TrimPolicy};
-use units::{Entry, Index};
+use units::{Entry, EntryKind, Index};
 
 use super::Stores;
 use crate::error::StopReason;
@@ -21,6 +24,17 @@ use crate::shutdown::Shutdown;
 /// The least time between two syncs that are due because much was applied. More frequent syncs
 /// would make many small files on a busy member, which the engine would merge again and again.
 const GAP_MIN: Duration = Duration::from_secs(1);
+
+/// A sync is put off for at most so many intervals: four minutes with the usual one. etcd's alert
+/// rule for slow commits needs one in five minutes.
+const PUT_OFF_MAX: u32 = 48;
+
+/// A sync is put off only below these bytes of entries. A start applies them in milliseconds.
+const PUT_OFF_BYTES_MAX: u64 = 256 << 10;
+
+/// The first byte of a put, a deletion, a transaction, and a grant or a revocation of a lease: the
+/// key of that field. Other entries can change what a member reads before it applies its log.
+const ROUTINE_WRITES: [u8; 5] = [4 << 3 | 2, 5 << 3 | 2, 6 << 3 | 2, 8 << 3 | 2, 9 << 3 | 2];
 
 /// Syncs the engine regularly, and early if the log could be trimmed by a step afterwards.
 pub(crate) struct EngineSync {
@@ -33,6 +47,8 @@ pub(crate) struct EngineSync {
     pub(crate) durable_index: AtomicU64,
     /// The bytes of the entries that were applied since the last sync began.
     pub(crate) unsynced_bytes: AtomicU64,
+    /// The index of the newest applied entry that is not one of the [`ROUTINE_WRITES`].
+    pub(crate) notable_index: AtomicU64,
 }
 
 impl EngineSync {
@@ -44,11 +60,15 @@ impl EngineSync {
         let mut has_room = self.sync(&mut durable)?;
         let (pause, gap) = (&self.shutdown.sync_pause, GAP_MIN.min(every));
         let is_due = || self.is_due(self.latest.peek(|state| state.applied.index));
+        let mut intervals = 0;
         // If the disk was full, only the interval counts.
         while pause.wait(if has_room { gap } else { every })
             && (!has_room || pause.wait_until(every - gap, is_due))
         {
-            has_room = self.sync(&mut durable)?;
+            intervals += 1;
+            if !has_room || intervals >= PUT_OFF_MAX || is_due() || !self.can_wait() {
+                (has_room, intervals) = (self.sync(&mut durable)?, 0);
+            }
         }
         if self.syncs_at_end() {
             self.sync(&mut durable)?;
@@ -71,6 +91,13 @@ impl EngineSync {
     pub(crate) fn note_applied(&self, entries: &[Entry]) {
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let is_routine = |entry: &Entry| {
+            entry.kind == EntryKind::Normal
+                && entry.data.first().is_some_and(|first| ROUTINE_WRITES.contains(first))
+        };
+        if let Some(notable) = entries.iter().rfind(|entry| !is_routine(entry)) {
+            self.notable_index.store(notable.index.0, Ordering::Relaxed);
+        }
     }
 
     /// Wakes the thread if the state that was just published makes a sync due.
@@ -78,6 +105,13 @@ impl EngineSync {
         if self.is_due(applied) {
             self.shutdown.sync_pause.wake();
         }
+    }
+
+    fn can_wait(&self) -> bool {
+        let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
+        self.latest.policy.restarts_from_log
+            && read(&self.unsynced_bytes) < PUT_OFF_BYTES_MAX
+            && read(&self.notable_index) <= read(&self.durable_index)
     }
 
     fn is_due(&self, applied: Index) -> bool {

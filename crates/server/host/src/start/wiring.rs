@@ -153,6 +153,7 @@ impl Foundation {
             shutdown: Arc::clone(&shutdown),
             trim: config.trim,
             durable_index: AtomicU64::new(0),
+            notable_index: AtomicU64::new(0),
             unsynced_bytes: AtomicU64::new(0)
         }));
         let (calls, queued_calls) = std::sync::mpsc::channel();
