@@ -70,6 +70,7 @@ mod upgrade;
 mod users;
 mod v2;
 mod watch;
+mod woken;
 mod write_answers;
 
 pub use calls::{Permission, needed};

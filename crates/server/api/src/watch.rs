@@ -5,7 +5,8 @@ pub(crate) mod places;
 
 use std::time::{Duration, Instant};
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, stream};
 use host::WatchStream;
 use prost::Message;
 use proto::Method;
@@ -26,12 +27,11 @@ use self::encode::{Encoding, Limits};
 use self::places::Places;
 use crate::activity::{Watchers, received};
 use crate::attributes::Described;
-use crate::diversion::Diverted;
-use crate::ends::StreamEnd;
 use crate::error;
 use crate::identify::Identity;
 use crate::monitor::{Sent, note_broken};
 use crate::shared::Shared;
+use crate::woken::WhenWoken;
 
 /// Up to this many previous values are read on the connection's thread. Each is one access.
 const READS_INLINE_MAX: usize = 32;
@@ -63,13 +63,20 @@ impl Watch {
         caller: &Caller,
         requests: Messages<WatchRequest>,
     ) -> Result<Messages<WatchPiece>, Status> {
+        let mut end = self.shared.ends.of(caller);
+        let diverted = self.shared.diversion.end_of(Method::WatchWatch, caller);
+        let end = async move {
+            tokio::select! {
+                status = end.wait() => status,
+                status = diverted => status,
+            }
+        };
         let watching = Watching {
             service: self.shared.clone(),
             caller: caller.clone(),
             flow: self.shared.queues.flow(caller, ""),
-            end: self.shared.ends.of(caller),
-            diverted: self.shared.diversion.end_of(Method::WatchWatch, caller),
-            requests: Some(requests),
+            end: WhenWoken::new(end.boxed()),
+            requests: Some(WhenWoken::new(requests)),
             changes: self.shared.handle.watch().map_err(error::of_host)?,
             watchers: Watchers::new(&self.shared.activity, &caller.connection),
             places: Places::default(),
@@ -82,10 +89,13 @@ impl Watch {
         };
         let fragment_bytes_max = self.shared.options.message_bytes_max();
         let limits = Limits { fragment_bytes_max, piece_bytes: PIECE_BYTES };
-        let pieces = stream::try_unfold(watching, move |mut watching| async move {
+        // Boxed, because each piece moves it.
+        let pieces = stream::try_unfold(Box::new(watching), move |mut watching| async move {
             Ok(Some((watching.next(limits).await?, watching)))
         });
-        Ok(pieces.boxed())
+        // A front end polls a stream four times for each piece that it sends.
+        let mut pieces = WhenWoken::new(pieces.boxed());
+        Ok(stream::poll_fn(move |context| pieces.poll(context, StreamExt::poll_next_unpin)).boxed())
     }
 }
 
@@ -116,10 +126,10 @@ struct Watching {
     /// The origin of its long reads. The user is known from the first watcher on.
     flow: Flow,
     /// `None` when the client sends no more, which does not end the stream.
-    requests: Option<Messages<WatchRequest>>,
+    requests: Option<WhenWoken<Messages<WatchRequest>>>,
     changes: WatchStream,
-    end: StreamEnd,
-    diverted: Diverted,
+    /// The status with which this member ends the stream.
+    end: WhenWoken<BoxFuture<'static, Status>>,
     watchers: Watchers,
     places: Places,
     /// Whether a watcher was requested. The first one has counted toward the rate with the call.
@@ -183,8 +193,7 @@ impl Watching {
                     let header = self.service.header_without_revision();
                     self.encoding = Some((Encoding::new(lazy, header), sent, Duration::ZERO));
                 }
-                status = self.end.wait() => return Err(status),
-                status = &mut self.diverted => return Err(status),
+                status = self.end.next(FutureExt::poll_unpin) => return Err(status),
             }
         }
     }
@@ -196,8 +205,7 @@ impl Watching {
             let permitted = tokio::select! {
                 biased;
                 permitted = permit_watcher(&self.service, &self.caller, request) => permitted,
-                status = self.end.wait() => return Err(status),
-                status = &mut self.diverted => return Err(status),
+                status = self.end.next(FutureExt::poll_unpin) => return Err(status),
             };
             if let Err(status) = permitted.and_then(|identity| self.admit(&identity, request)) {
                 self.denied = Some(encode::denied(&status, self.service.header()));
@@ -297,10 +305,10 @@ impl Watching {
 /// The client's next request, or `None` if it sends no more. The caller then sets `requests` to
 /// `None`, and with that, this function waits forever.
 async fn said(
-    requests: &mut Option<Messages<WatchRequest>>,
+    requests: &mut Option<WhenWoken<Messages<WatchRequest>>>,
 ) -> Result<Option<WatchRequest>, Status> {
     match requests {
-        Some(requests) => requests.try_next().await,
+        Some(requests) => requests.next(StreamExt::poll_next_unpin).await.transpose(),
         None => std::future::pending().await,
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use budget::{Grant, Memory};
 use machine_etcd::Request;
+use pipeline::{Queue, StateWork};
 use tokio::sync::mpsc;
 use watch::{Create, Event, LazyResponse, Response, StreamId, WatchId};
 
@@ -18,6 +19,12 @@ use crate::queues::streams::{QueuedResponse, signed};
 /// it, the request is refused.
 const WORK_MAX: usize = 16_384;
 
+/// The hub learns of taken responses when there are so many, or when they have so many bytes,
+/// because each report wakes its thread. Both are an eighth or less of a stream's least room, so
+/// the hub never waits for a report that is held back.
+const UNREPORTED_MAX: usize = 8;
+const UNREPORTED_BYTES_MAX: usize = 4 << 10;
+
 /// A client's stream of watchers. If the client does not take its responses, only its own watchers
 /// fall behind.
 pub struct WatchStream {
@@ -30,6 +37,8 @@ pub struct WatchStream {
     sending: Option<Arc<Grant>>,
     /// The response whose events `next` reads. It stays here in case the caller drops the future.
     loading: Option<LazyResponse>,
+    /// The costs of taken responses that the hub still counts as unread.
+    unreported: Vec<usize>,
 }
 
 impl WatchStream {
@@ -48,7 +57,16 @@ impl WatchStream {
             queues.streams.remove(id);
             return Err(error);
         }
-        let stream = Self { queues, metrics, reads, id, responses, sending: None, loading: None };
+        let stream = Self {
+            queues,
+            metrics,
+            reads,
+            id,
+            responses,
+            sending: None,
+            loading: None,
+            unreported: Vec::new(),
+        };
         stream.update_limit();
         Ok(stream)
     }
@@ -116,11 +134,22 @@ impl WatchStream {
         self.sending = grant;
         self.update_limit();
         self.note_taken(&lazy);
-        let taken = Event::Taken { stream: self.id, cost: lazy.response.cost() };
-        // `post` has no limit, unlike `offer`. If this event were refused, the hub would count the
-        // response as unread for ever.
-        self.queues.post_request(Request::Watch(taken));
+        self.report_taken(lazy.response.cost());
         Some(lazy)
+    }
+
+    fn report_taken(&mut self, cost: usize) {
+        self.unreported.push(cost);
+        if self.unreported.len() < UNREPORTED_MAX
+            && self.unreported.iter().sum::<usize>() < UNREPORTED_BYTES_MAX
+        {
+            return;
+        }
+        let taken = |cost| Request::Watch(Event::Taken { stream: self.id, cost });
+        let mut work = self.unreported.drain(..).map(taken).map(StateWork::Request).collect();
+        // This has no limit, unlike `offer`. If these events were refused, the hub would count the
+        // responses as unread for ever.
+        self.queues.applier.push_all(&mut work);
     }
 
     /// Tells the hub when memory becomes short, and when that ends.
