@@ -128,6 +128,10 @@ impl Leaf {
     /// The position of a key that lies within the leaf's bounds, or where it would be inserted.
     fn search<'a>(&self, key: &[u8], key_of: impl Fn(u32) -> &'a [u8]) -> Result<usize, usize> {
         let (wanted, excerpts) = (excerpt(key, self.common), &self.excerpts[..self.len]);
+        // Many tables grow at their end.
+        if excerpts.last().is_some_and(|last| *last < wanted) {
+            return Err(self.len);
+        }
         // Unlike a binary search, counting lets the processor load all lines at once.
         let start = excerpts.iter().filter(|other| **other < wanted).count();
         let equal = excerpts[start..].iter().take_while(|other| **other == wanted).count();

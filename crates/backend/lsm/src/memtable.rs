@@ -98,9 +98,10 @@ impl Memtable {
     /// Inserts the changes of a batch. The last change of a key counts. Must not be called
     /// concurrently.
     pub(crate) fn insert(&self, mut changes: Vec<Change>, seqno: SeqNo) {
+        let mut places = Vec::with_capacity(changes.len().min(CHUNK_CHANGES));
         for alike in changes.chunk_by_mut(|one, next| one.0.id == next.0.id) {
             for chunk in alike.chunks_mut(CHUNK_CHANGES) {
-                self.insert_chunk(chunk, seqno);
+                self.insert_chunk(chunk, seqno, &mut places);
             }
         }
     }
@@ -202,16 +203,21 @@ impl Memtable {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Inserts up to [`CHUNK_CHANGES`] changes of one table, and takes their values.
-    fn insert_chunk(&self, changes: &mut [Change], seqno: SeqNo) {
+    /// Inserts up to [`CHUNK_CHANGES`] changes of one table, and takes their values. `places` is
+    /// an empty buffer.
+    fn insert_chunk(
+        &self,
+        changes: &mut [Change],
+        seqno: SeqNo,
+        places: &mut Vec<([u32; 2], Value)>,
+    ) {
         let mut bytes = Vec::with_capacity(changes.iter().map(length).sum());
-        let mut places = [([0; 2], Value::Deleted); CHUNK_CHANGES];
-        for ((table, key, value), place) in changes.iter_mut().zip(&mut places) {
+        for (table, key, value) in &mut *changes {
             let start = bytes.len();
             bytes.push(table.id);
             bytes.extend_from_slice(key);
-            place.0 = [start, bytes.len()].map(small);
-            place.1 = match value.take() {
+            let key = [start, bytes.len()].map(small);
+            let value = match value.take() {
                 None => Value::Deleted,
                 Some(value) if is_large(&value) => Value::Chunk(self.push(alone(value))),
                 Some(value) => {
@@ -219,13 +225,14 @@ impl Memtable {
                     Value::Until(small(bytes.len()))
                 }
             };
+            places.push((key, value));
         }
         self.bytes.fetch_add((changes.len() * CHANGE_BYTES) as u64, Ordering::Relaxed);
         let chunk = self.push(bytes.into());
         let (span, index) = &self.tables[usize::from(changes[0].0.id)];
         let mut index = index.write();
         let bytes = &self.chunks[chunk as usize][..];
-        for &(key, value) in &places[..changes.len()] {
+        for (key, value) in places.drain(..) {
             let add = |older: Option<u32>| {
                 small(self.versions.push_with(|own| {
                     let older = older.unwrap_or(small(own));

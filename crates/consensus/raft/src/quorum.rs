@@ -52,6 +52,11 @@ fn majority_reached(voters: &[NodeId], of: impl Fn(NodeId) -> u64) -> u64 {
     match voters {
         [] => u64::MAX,
         [only] => of(*only),
+        // The median of the usual cluster needs no allocation.
+        &[first, second, third] => {
+            let (first, second) = (of(first), of(second));
+            of(third).clamp(first.min(second), first.max(second))
+        }
         _ => {
             let mut reached: Vec<u64> = voters.iter().map(|voter| of(*voter)).collect();
             reached.sort_unstable();

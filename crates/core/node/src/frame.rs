@@ -17,7 +17,7 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use consensus::{Body, Marker, Message, ReadTicket};
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint};
@@ -240,10 +240,10 @@ fn with_intake(message: &Message, intake: Intake) -> raftpb::Message {
 }
 
 fn to_frame(version: u8, wire: &raftpb::Message) -> Bytes {
-    let mut frame = BytesMut::with_capacity(1 + wire.encoded_len());
-    frame.extend_from_slice(&[version]);
-    wire.encode(&mut frame).expect("a `BytesMut` grows as needed");
-    frame.freeze()
+    let mut frame = Vec::with_capacity(1 + wire.encoded_len());
+    frame.push(version);
+    wire.encode_raw(&mut frame);
+    frame.into()
 }
 
 fn binding_from_wire(wire: &raftpb::Message) -> Result<Binding, FrameError> {

@@ -1,5 +1,6 @@
 //! The owner of the state machine.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -21,7 +22,8 @@ const GROUP_BYTES_MAX: usize = 512 << 10;
 
 /// Gives committed entries, snapshots and requests to the state machine.
 pub struct Applier<M> {
-    machine: M,
+    /// Boxed, because each thread that takes this owner moves it.
+    machine: Box<M>,
     /// The floor that was last reported to the node.
     floor: Option<Position>,
 }
@@ -70,7 +72,7 @@ impl<M: StateMachine> Applier<M> {
     /// The owner of a newly opened state machine.
     #[must_use]
     pub fn new(machine: M) -> Self {
-        Self { machine, floor: None }
+        Self { machine: Box::new(machine), floor: None }
     }
 
     /// The state machine.

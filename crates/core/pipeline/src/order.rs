@@ -17,7 +17,8 @@ use crate::{apply, log};
 
 /// Runs the node and distributes its effects to the log, the state machine and the environment.
 pub struct Orderer<M: StateMachine> {
-    node: Node,
+    /// Boxed, because each thread that takes this owner moves it.
+    node: Box<Node>,
     /// Work for the log and the state machine, gathered while the node is polled.
     log_work: Vec<log::Work>,
     state_work: Vec<apply::Work<M::Request>>,
@@ -70,7 +71,7 @@ impl<M: StateMachine> Orderer<M> {
     pub fn new(node: Node) -> Self {
         let (log_work, state_work) = (Vec::new(), Vec::new());
         Self {
-            node,
+            node: Box::new(node),
             log_work,
             state_work,
             readable: Vec::new(),

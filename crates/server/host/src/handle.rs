@@ -204,6 +204,7 @@ impl Handle {
     /// # Errors
     ///
     /// When the request is refused, or when its outcome is unknown.
+    #[inline]
     pub fn execute(&self, command: Command) -> impl Future<Output = Result<Verdict, Error>> + Send {
         let is_urgent = matches!(Operation::of(&command), Operation::Revoke(_))
             && self.config().urgent_revocations;

@@ -94,9 +94,10 @@ impl Requests {
     /// this returns. The future then does not contain it, because commands are large, and every
     /// future that awaits this one would have to contain it as well. Only while the cluster's level
     /// is low is the command kept, in a box.
+    #[inline]
     pub(crate) fn propose(
         &self,
-        command: Command,
+        mut command: Command,
         urgency: Urgency,
         proposer: Proposer,
     ) -> impl Future<Output = Result<Verdict, Error>> + Send {
@@ -105,16 +106,18 @@ impl Requests {
         let proposal = if is_early {
             Err(Box::new(command))
         } else {
-            Ok(self.proposal(command, urgency, proposer, encode))
+            Ok(self.proposal(&mut command, urgency, proposer, encode))
         };
         async move {
             let proposal = match proposal {
                 Ok(proposal) => proposal,
-                Err(command) => {
+                Err(mut command) => {
                     // Boxed, because it happens seldom and would enlarge this future.
                     Box::pin(self.admit(&command)).await?;
                     let published = self.latest.published();
-                    self.proposal(*command, urgency, proposer, |command| published.encode(command))
+                    self.proposal(&mut command, urgency, proposer, |command| {
+                        published.encode(command)
+                    })
                 }
             };
             let (ticket, event) = proposal?;
@@ -165,13 +168,13 @@ impl Requests {
 
     fn proposal(
         &self,
-        mut command: Command,
+        command: &mut Command,
         urgency: Urgency,
         proposer: Proposer,
         encode: impl FnOnce(&Command) -> Bytes,
     ) -> Result<(Ticket, Event), Error> {
         // Deletions cost nothing, so clients can free space although it is low.
-        if cost(&command) > 0 && !self.free_space.is_ample() {
+        if cost(command) > 0 && !self.free_space.is_ample() {
             return Err(Error::Refused(Refusal::NoSpace));
         }
         let ticket = Ticket(self.ids.draw());
@@ -181,7 +184,7 @@ impl Requests {
         if command.encoded_len() > self.config.request_bytes_max {
             return Err(Error::TooLarge);
         }
-        let command = encode(&command);
+        let command = encode(command);
         Ok((ticket, Event::Propose { ticket, command, urgency, by_leader_of: proposer.term() }))
     }
 

@@ -63,7 +63,9 @@ impl Streams {
     /// Drives a connection and its streams until the connection ends.
     pub(crate) async fn serve<C: Future>(self, connection: C) -> C::Output {
         let mut connection = pin!(connection);
-        let mut under_way = FuturesUnordered::new();
+        // The set wakes its own task whenever it has polled all its futures. Without this idle
+        // one, each step of a lone request would cost a further poll of the connection.
+        let mut under_way = FuturesUnordered::from_iter([Box::pin(future::pending()) as Stream]);
         future::poll_fn(|context| {
             loop {
                 if let Poll::Ready(ended) = connection.as_mut().poll(context) {
