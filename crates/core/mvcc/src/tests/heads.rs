@@ -190,7 +190,7 @@ fn a_store_that_is_too_large_for_copies_of_some_values_still_copies_smaller_ones
 fn a_store_just_above_the_limit_keeps_most_copies_when_its_keys_are_overwritten() {
     let mut world = World::new();
     // Each record has 13 bytes, so 15 of these 20 fit.
-    let keys: Vec<String> = (10..30_u8).map(|number| number.to_string()).collect();
+    let keys: Vec<String> = (0..20).map(|number| format!("{number:02}")).collect();
     for key in keys.iter().chain(&keys) {
         world.run(&[put(key, "1")]);
     }

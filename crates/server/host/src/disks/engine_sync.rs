@@ -5,7 +5,8 @@
 //! applies again.
 //!
 //! A sync writes several files, however little has changed. A member with a durable log therefore
-//! puts it off while it has applied only a few writes of keys and leases.
+//! puts it off while it has applied only a few writes of keys and leases. The only voter does not:
+//! its engine is the only second copy, and the only evidence that its log is stale or cut short.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -110,6 +111,7 @@ impl EngineSync {
     fn can_wait(&self) -> bool {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         self.latest.policy.restarts_from_log
+            && self.latest.peek(|state| state.conf_state.voters.len()) > 1
             && read(&self.unsynced_bytes) < PUT_OFF_BYTES_MAX
             && read(&self.notable_index) <= read(&self.durable_index)
     }
