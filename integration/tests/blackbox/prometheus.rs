@@ -48,11 +48,13 @@ fn alerts_have_values_and_report_lost_members() {
     }
     let prometheus = Prometheus::start(&cluster);
     let mut clients: Vec<Client> = cluster.members.iter().map(|member| member.client()).collect();
+    // With few bytes, members would put off the syncs of their engines for minutes.
+    let value = "v".repeat(16 << 10);
     for rule in eventually(PATIENCE, "evaluated rules", || prometheus.rules()) {
         for comparison in rule.query.split(" and ") {
             let values = eventually(VALUES_TIMEOUT, comparison, || {
                 for client in &mut clients {
-                    client.put("key", "value").map_err(|failure| failure.to_string())?;
+                    client.put("key", &value).map_err(|failure| failure.to_string())?;
                 }
                 prometheus.compare(comparison, clients.len())
             });

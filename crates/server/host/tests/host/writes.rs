@@ -6,7 +6,7 @@ use host::{Ending, Error};
 use state::{Command, Outcome, Refusal};
 use units::NodeId;
 
-use crate::world::{World, local, put, read, until, value_in, within, write};
+use crate::world::{World, local, poll, put, read, until, value_in, within, write};
 
 const ONE: NodeId = NodeId(1);
 
@@ -211,4 +211,24 @@ async fn many_bytes_in_few_entries_make_the_engine_sync_early() {
         }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiet_cluster_puts_off_its_syncs_and_the_only_voter_does_not() {
+    let (alone, (cluster, leader)) = (World::new(1), World::with_leader(3).await);
+    let synced = |world: &World, id| (world.seats[&id].engine.unsynced() == 0).then_some(());
+    within("a write that stays unsynced during five syncs of the only voter", async {
+        loop {
+            write(cluster.member(leader), "key", "value").await;
+            for _ in 0..5 {
+                write(alone.member(ONE), "key", "value").await;
+                poll("a sync", || synced(&alone, ONE)).await;
+            }
+            if synced(&cluster, leader).is_none() {
+                break;
+            }
+        }
+    })
+    .await;
+    poll("the sync that was put off", || synced(&cluster, leader)).await;
 }
