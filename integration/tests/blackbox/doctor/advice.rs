@@ -199,9 +199,10 @@ fn a_wrong_peer_url_is_corrected() {
     let (etcdctl, id) = (cluster.own_etcdctl().to(&cluster.endpoints()[..1]), cluster.member_id(2));
     let (id, wrong) = (format!("{id:x}"), format!("--peer-urls=http://{}", free_address()));
     eventually(PATIENCE, "an update", || etcdctl.attempt(&["member", "update", &id, &wrong]));
-    for member in &mut cluster.members[..2] {
-        put(member, "updated");
-        member.kill();
+    cluster.members[..2].iter().for_each(|member| put(member, "updated"));
+    // A killed member can forget that the update is committed, and connect to the former URL.
+    for position in 0..2 {
+        assert!(cluster.terminate(position).success());
     }
     cluster.start_all();
     let report = Report::wait_for(&etcdctl, &["--command-timeout=1s"], &["member-isolated m2"]);
