@@ -15,7 +15,8 @@ const IMITATE_SYSTEMD: &str = r#"mkdir -p /run/systemd/system && touch /calls &&
 
 const START_UNIT: &str = r#"unit=/usr/lib/systemd/system/etcdd.service
     setting() { sed -n "s/^$1=-*//p" $unit; }
-    set -a; export "$(setting Environment)"; . "$(setting EnvironmentFile)"
+    set -a; export "$(setting Environment)"
+    for file in $(setting EnvironmentFile); do [ ! -e $file ] || . $file; done
     user=$(setting User); echo $$ > /pid
     exec setpriv --reuid=$user --regid=$user --clear-groups "$(setting ExecStart)" 2>> /log"#;
 

@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 61] = [
+const CONTENTS: [&str; 65] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -34,7 +34,9 @@ const CONTENTS: [&str; 61] = [
     "completions/etcdutl.ps1",
     "completions/etcdutl.zsh",
     "docs/authentication.md",
+    "docs/autopilot.md",
     "docs/backup.md",
+    "docs/certificates.md",
     "docs/client.md",
     "docs/clustering.md",
     "docs/compatibility.md",
@@ -48,6 +50,7 @@ const CONTENTS: [&str; 61] = [
     "docs/flags.md",
     "docs/front-ends.md",
     "docs/glossary.md",
+    "docs/helm.md",
     "docs/high-availability.md",
     "docs/inspecting.md",
     "docs/install.md",
@@ -57,6 +60,7 @@ const CONTENTS: [&str; 61] = [
     "docs/migration.md",
     "docs/operations.md",
     "docs/performance.md",
+    "docs/production.md",
     "docs/proxy.md",
     "docs/scaling.md",
     "docs/state-machines.md",
