@@ -12,7 +12,7 @@ use tls::authority::{Authority, Subject};
 use crate::service::{Notify, Service, Unit};
 
 /// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 65] = [
+const CONTENTS: [&str; 66] = [
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -22,6 +22,7 @@ const CONTENTS: [&str; 65] = [
     "benches/KUBERNETES.md",
     "benches/PARTS.md",
     "benches/PROFILE.md",
+    "benches/etcd.svg",
     "benches/failover.svg",
     "benches/growth.svg",
     "benches/kubernetes.svg",
