@@ -11,7 +11,8 @@ use proto::{Method, describe, spliced};
 use services::{PayloadKind, SplicedRange};
 use tracing::warn;
 
-/// What a call about keys notes for that line. Its request is decoded again only if it is slow.
+/// What a call about keys notes for that line, and for counting its answer. Its request is decoded
+/// again only if it is slow.
 #[derive(Default)]
 pub(crate) struct Notes {
     pub(crate) request: Bytes,

@@ -61,7 +61,7 @@ pub(crate) struct Begun {
 }
 
 /// How often the engine is synced. After a crash, a member applies the entries of about this time
-/// again.
+/// again. `host` waits longer in a quiet cluster with several voters.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
 
 /// How often the remaining time of long leases is recorded, if a feature gate enables this. The
