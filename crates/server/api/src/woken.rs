@@ -1,7 +1,7 @@
 //! Polls a source only after it has asked for that.
 //!
 //! A watch stream waits for events, for requests and for its end. Each event would otherwise poll
-//! the other two several times, which costs more than to encode it.
+//! the other two several times.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

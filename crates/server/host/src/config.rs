@@ -54,7 +54,7 @@ pub struct Config {
     /// number.
     pub members_max: Option<usize>,
     /// How often the engine is synced. After a crash, the member applies all later entries again.
-    /// With several voters, a few writes of keys wait for many of these intervals.
+    /// A member with few writes and several voters skips most of these syncs.
     pub sync_every: Duration,
     /// The directory for received snapshots. They are removed when the member starts.
     pub spool: PathBuf,
