@@ -1,6 +1,7 @@
 //! The server program. It passes its arguments and environment variables to [`member::run_of`],
 //! unless the first argument is the command `gateway`, `grpc-proxy`, `init` or `join`.
 
+mod allocator;
 #[cfg(any(feature = "gateway", feature = "grpc-proxy"))]
 mod command;
 #[cfg(any(feature = "gateway", feature = "grpc-proxy"))]
@@ -13,19 +14,6 @@ mod grpc_proxy;
 mod setup;
 
 use std::process::ExitCode;
-
-use mimalloc::MiMalloc;
-
-/// The messages of a request are allocated on one thread and freed on another. With the system's
-/// allocator, this costs a fifth of the time of a put.
-#[cfg(feature = "profile")]
-#[global_allocator]
-static ALLOCATOR: member::ProfiledAllocator<MiMalloc> = member::ProfiledAllocator(MiMalloc);
-
-/// The same allocator, without counts and samples.
-#[cfg(not(feature = "profile"))]
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// The commands that this build has, for the help.
 const COMMANDS: &[(&str, &str)] = &[

@@ -1,0 +1,97 @@
+//! The program's allocator, mimalloc.
+//!
+//! The messages of a request are allocated on one thread and freed on another. With the system's
+//! allocator, this costs a fifth of the time of a put.
+
+#![expect(unsafe_code, reason = "implements an allocator")]
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use libmimalloc_sys::{mi_malloc, mi_realloc};
+use mimalloc::MiMalloc;
+
+/// Each block of mimalloc consists of whole words, and begins at one.
+const BLOCK_ALIGN: usize = size_of::<usize>();
+
+#[cfg(feature = "profile")]
+#[global_allocator]
+static ALLOCATOR: member::ProfiledAllocator<Allocator> = member::ProfiledAllocator(Allocator);
+
+/// The same allocator, without counts and samples.
+#[cfg(not(feature = "profile"))]
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
+/// Like [`MiMalloc`], but asks for an alignment only if an ordinary block may lack it. Such a
+/// request often takes a slow path, and a block of the next size.
+struct Allocator;
+
+// SAFETY: All blocks come from mimalloc, which resizes and frees aligned and ordinary ones alike.
+// An ordinary block is used only for an alignment that it has.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= BLOCK_ALIGN {
+            // SAFETY: It accepts any size.
+            return unsafe { mi_malloc(layout.size()) }.cast();
+        }
+        // SAFETY: The caller keeps the same contract.
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: The caller keeps the same contract.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        // SAFETY: The caller keeps the same contract, and mimalloc has allocated the memory.
+        unsafe { MiMalloc.dealloc(memory, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        if layout.align() <= BLOCK_ALIGN {
+            // SAFETY: mimalloc has allocated the memory, and the caller has not freed it.
+            return unsafe { mi_realloc(memory.cast(), bytes) }.cast();
+        }
+        // SAFETY: The caller keeps the same contract, and mimalloc has allocated the memory.
+        unsafe { MiMalloc.realloc(memory, layout, bytes) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hint::black_box;
+
+    use super::*;
+
+    #[test]
+    fn blocks_are_aligned_and_keep_their_content_when_they_grow() {
+        for align in [1, 2, 4, 8, 16, 64, 4096] {
+            let blocks = (1..300).chain([5_000, 1 << 20]).map(|size| {
+                let layout = |size| Layout::from_size_align(size, align).unwrap();
+                let checked = |block: *mut u8| {
+                    let is_aligned = black_box(block).addr().is_multiple_of(align);
+                    assert!(!block.is_null() && is_aligned, "{size} bytes, alignment {align}");
+                    block
+                };
+                // SAFETY: No size is 0, and the accessed byte is within both blocks.
+                unsafe {
+                    let small = checked(Allocator.alloc(layout(size)));
+                    small.add(size - 1).write(7);
+                    let large = checked(Allocator.realloc(small, layout(size), 3 * size));
+                    assert_eq!(large.add(size - 1).read(), 7);
+                    (large, layout(3 * size))
+                }
+            });
+            // They are kept until here, so that each has another address.
+            for (block, layout) in blocks.collect::<Vec<_>>() {
+                // SAFETY: The block has this layout, and is freed once.
+                unsafe { Allocator.dealloc(block, layout) };
+            }
+        }
+    }
+}
