@@ -4,5 +4,6 @@
 pub(crate) mod entry;
 pub(crate) mod etcd_v2;
 pub(crate) mod operation;
+pub(crate) mod routine;
 pub(crate) mod undecoded;
 pub(crate) mod users;

@@ -74,6 +74,7 @@ pub use apply::txn::{is_read_only, is_serializable};
 pub use backend::Fault;
 pub use codec::entry::{decode, encode, needed_by};
 pub use codec::operation::{MembersDigest, Operation, V2Write, change_limits, set_registry};
+pub use codec::routine::RoutineWrite;
 pub use codec::users::{UserChange, UserQuery};
 pub use compat::Outcome;
 pub use config::Config;

@@ -13,8 +13,8 @@ use machine::{Snapshot, StateMachine, Verdicts};
 use mvcc::Budget;
 use node::{Marker, Ticket, Verdict};
 use scheduler::{Pacer, Priority, Turn};
-use state::{Applied, Export, Halt, Machine, Published, Renewal, TokenChange};
-use units::{Entry, EntryKind, Index, LeaseId, NodeId, Position, Term, Time, planted};
+use state::{Applied, Export, Halt, Machine, Published, Renewal, RoutineWrite, TokenChange};
+use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, planted};
 use upkeep::{Mark, Output, TaskError};
 use watch::Hub;
 
@@ -26,10 +26,6 @@ use crate::step_size::StepSize;
 /// If applying a group takes at least this long, leases get more time, because clients could not
 /// renew them. This is half of the shortest TTL that clients can get.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-
-/// The first byte of a command that is a put, a deletion or a transaction: the key of that field.
-/// Fields are encoded in the order of their numbers, so the header follows it.
-const KEY_WRITES: [u8; 3] = [4 << 3 | 2, 5 << 3 | 2, 6 << 3 | 2];
 
 /// Applies committed entries, sends changes to watchers, and uses idle time for background work.
 /// `S` is the reason why a member must stop.
@@ -253,8 +249,8 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
     /// Writes of keys change no lease. A keep-alive must not overtake a revocation, because a
     /// follower may have applied it and answered its client.
     fn can_be_overtaken(entry: &Entry) -> bool {
-        entry.kind == EntryKind::Normal
-            && entry.data.first().is_some_and(|first| KEY_WRITES.contains(first))
+        use RoutineWrite::{Delete, Put, Txn};
+        matches!(RoutineWrite::of(entry), Some(Put | Delete | Txn))
     }
 
     /// Only the leader's lease deadlines count.

@@ -19,12 +19,12 @@ use pipeline::{
     Answer, Applier, Effect, Environment, Inline, LogWriter, OrderWork, Orderer, Owner,
 };
 use state::open::Doubt;
-use state::{Applied, Command, Compacted, Machine, Published, TABLES};
+use state::{Applied, Command, Compacted, Machine, Published, RoutineWrite, TABLES};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tracing::{error, info, warn};
 use transport::{Source, UnreadableSnapshot};
-use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
+use units::{Entry, Index, NodeId, Revision, Term, Time};
 use upkeep::{Incident, TaskError};
 use watch::ReadRequest;
 
@@ -68,10 +68,6 @@ impl JournalJobs {
         drop(self.reporting.lock());
     }
 }
-
-/// The key of the field `put`. Fields are encoded in the order of their numbers, so an encoded put
-/// begins with it, and its header follows.
-const PUT_KEY: u8 = 4 << 3 | 2;
 
 /// The pipeline's environment and the state machine's context. It passes each effect to the job
 /// that carries it out.
@@ -477,23 +473,5 @@ impl Effects {
 
 /// Whether the entry writes one key. Other short commands can read or delete millions.
 fn is_plain_put(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Normal && entry.data.first() == Some(&PUT_KEY)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Command, Entry, EntryKind, Index, Term, is_plain_put};
-
-    #[test]
-    fn only_a_put_is_applied_while_messages_wait() {
-        let (mut put, mut delete) = (Command::default(), Command::default());
-        put.put.get_or_insert_default();
-        delete.delete_range.get_or_insert_default();
-        let found = [put, delete].map(|mut command| {
-            command.header.get_or_insert_default().id = 7;
-            let data = state::encode(&command);
-            is_plain_put(&Entry { kind: EntryKind::Normal, term: Term(1), index: Index(1), data })
-        });
-        assert_eq!(found, [true, false]);
-    }
+    RoutineWrite::of(entry) == Some(RoutineWrite::Put)
 }
