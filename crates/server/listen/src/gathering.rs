@@ -28,6 +28,9 @@ mod hangup;
 /// The most bytes that are collected: a thousand small answers, or 15 frames of a long one.
 const GATHERED_BYTES_MAX: usize = 256 << 10;
 
+/// The first room for collected bytes, so that it does not grow for each frame of a short answer.
+const GATHERED_BYTES_MIN: usize = 1 << 10;
+
 /// Pieces up to this size are copied and collected. Larger ones are written directly, because a
 /// separate write is then cheap in comparison.
 const PIECE_BYTES_MAX: usize = 32 << 10;
@@ -289,6 +292,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
         if !ready!(wire.poll_hold(context, size))? {
             let written = Pin::new(&mut wire.socket).poll_write_vectored(context, slices);
             return wire.note(context, written);
+        }
+        if wire.gathered.capacity() == 0 {
+            wire.gathered = BytesMut::with_capacity(size.max(GATHERED_BYTES_MIN));
         }
         for slice in slices {
             wire.gathered.extend_from_slice(slice);

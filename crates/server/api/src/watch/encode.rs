@@ -104,7 +104,8 @@ impl Encoding {
         let is_begun = self.missing.0 > 0;
         // The events of the message that are found here, and their bytes.
         let (mut count, mut length, mut fragment) = (0, 0, false);
-        let overhead = WatchResponse { fragment: true, ..self.envelope.clone() }.encoded_len();
+        let empty_fragment = || WatchResponse { fragment: true, ..self.envelope.clone() };
+        let overhead = if self.delivery.fragment { empty_fragment().encoded_len() } else { 0 };
         let mut next = self.next;
         for pending in self.picked().map(Ok).chain(self.stored(source)) {
             let (after, revision, event) = pending?;
