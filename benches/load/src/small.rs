@@ -23,8 +23,12 @@ use crate::threads::ThreadUsage;
 use crate::usage::{MIB, Usage, disk_written};
 use crate::wire::Broken;
 
-/// The loads, each with its number of Kubernetes nodes.
-const LOADS: [(&str, usize); 2] = [("idle", 0), ("leases of 5 nodes", 5)];
+/// The loads, each with its number of Kubernetes nodes, and with flags for all servers.
+const LOADS: [(&str, usize, &[&str]); 3] = [
+    ("idle", 0, &[]),
+    ("leases of 5 nodes", 5, &[]),
+    ("leases, batch interval of 4 minutes", 5, &["--backend-batch-interval=4m"]),
+];
 
 /// Each of five kubelets updates its lease every ten seconds.
 const UPDATE_EVERY: Duration = Duration::from_secs(2);
@@ -64,10 +68,10 @@ impl Small {
         let mut runner = Runner::new(Report::new(names(&sides), &settings));
         thread::scope(|scope| {
             let mut clusters = Vec::new();
-            for (load, nodes) in LOADS {
+            for (load, nodes, flags) in LOADS {
                 for &members in &self.members {
                     for (server, side) in sides.iter().enumerate() {
-                        let measure = move || attempt(|| self.measure(side, members, nodes));
+                        let measure = move || attempt(|| self.measure(side, members, nodes, flags));
                         clusters.push((load, members, server, scope.spawn(measure)));
                     }
                 }
@@ -81,10 +85,16 @@ impl Small {
         Ok(runner.finish())
     }
 
-    fn measure(&self, side: &Side, members: usize, nodes: usize) -> Result<[Figure; 4], Broken> {
+    fn measure(
+        &self,
+        side: &Side,
+        members: usize,
+        nodes: usize,
+        flags: &[&str],
+    ) -> Result<[Figure; 4], Broken> {
         // Variables are dropped in reverse order, so the members end before their device.
         let device = LoopDevice::mount(DEVICE_BYTES * members as u64)?;
-        let mut cluster = side.start_at(&[], members, &[], |_, member| {
+        let mut cluster = side.start_at(&[], members, flags, |_, member| {
             member.data_dir = device.folder.join(&member.name);
         });
         let (leader, pids) = (leader_first(&mut cluster).swap_remove(0), pids(&mut cluster));

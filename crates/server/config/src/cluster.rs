@@ -31,6 +31,8 @@ pub struct ClusterConfig {
     pub auto_repair: bool,
     /// The flags with which the cluster looks after itself.
     pub autopilot: AutopilotConfig,
+    /// `--backend-batch-interval`
+    pub backend_batch_interval: Option<Duration>,
     /// `--divert-clients`
     pub divert_clients: bool,
     /// `--enable-console`
@@ -89,6 +91,7 @@ impl ClusterConfig {
             auto_promote_learners: settings.bool("auto-promote-learners"),
             auto_repair: settings.bool("auto-repair"),
             autopilot: AutopilotConfig::from_settings(settings)?,
+            backend_batch_interval: duration("backend-batch-interval"),
             divert_clients: settings.bool("divert-clients"),
             enable_console: settings.bool("enable-console"),
             enable_v2: settings.bool("enable-v2"),

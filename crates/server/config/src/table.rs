@@ -127,12 +127,13 @@ pub(crate) static FLAGS: [Flag; 144] = [
         "storage engine: lsm, fjall, redb, rocksdb, sled or memory; empty chooses the first one \
          compiled in",
     ),
-    idle(
+    ours(
         "backend-batch-interval",
         SettingType::Duration,
         "0s",
         Group::Member,
-        "the changes of all entries that wait are written in one batch",
+        "time between two syncs of the engine if little is written; at least 5s, at most 4m, and \
+         always 5s with a journal",
     ),
     idle(
         "backend-batch-limit",

@@ -16,6 +16,10 @@ use crate::disks::{OpenJournal, Scratch};
 /// about a second.
 pub const CHECKPOINT_BYTES_MIN: u64 = 32 << 20;
 
+/// A quiet member skips no sync of its engine after this time. etcd's alert rule for slow commits
+/// needs one in five minutes.
+pub const SYNC_GAP_MAX: Duration = Duration::from_secs(240);
+
 /// Settings of a member.
 #[derive(Clone, Debug)]
 pub struct Config {

@@ -85,7 +85,7 @@ mod tokens;
 mod upkeep_tasks;
 
 pub use compat::{Ending, Unrepaired};
-pub use config::{CHECKPOINT_BYTES_MIN, Config, Journaling, Resources};
+pub use config::{CHECKPOINT_BYTES_MIN, Config, Journaling, Resources, SYNC_GAP_MAX};
 pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
 pub use disks::{
     AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, OpenJournal, Pace, Scratch,

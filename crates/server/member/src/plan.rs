@@ -60,8 +60,8 @@ pub(crate) struct Begun {
     pub(crate) is_restarted: bool,
 }
 
-/// How often the engine is synced. After a crash, a member applies the entries of about this time
-/// again. `host` waits longer in a quiet cluster with several voters.
+/// How often the engine is synced by default. After a crash, a member applies the entries of about
+/// this time again. `host` waits longer in a quiet cluster with several voters.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
 
 /// How often the remaining time of long leases is recorded, if a feature gate enables this. The
@@ -258,7 +258,7 @@ fn host_config(
         hasten_first_election: config.initial_election_tick_advance,
         strict_changes: config.strict_reconfig_check,
         members_max,
-        sync_every: SYNC_EVERY,
+        sync_every: sync_interval(config),
         spool: spool.to_owned(),
         snapshot_bytes_max: SNAPSHOT_BYTES_MAX,
         reads_max: READS_MAX,
@@ -270,6 +270,12 @@ fn host_config(
         scratch: None,
         auto_repair: config.cluster.auto_repair,
     }
+}
+
+/// A journal's member has no log, so only its engine can show that the journal has lost entries.
+fn sync_interval(config: &Config) -> Duration {
+    let wanted = config.cluster.backend_batch_interval.filter(|_| config.cluster.journal.is_none());
+    wanted.unwrap_or_default().clamp(SYNC_EVERY, host::SYNC_GAP_MAX)
 }
 
 /// The shortest TTL of a lease in seconds: one and a half election timeouts, rounded as in etcd.
@@ -546,6 +552,18 @@ mod tests {
         let thousand = ["--auto-compaction-mode=revision", "--auto-compaction-retention=1000"];
         let every = Duration::from_secs(300);
         assert_eq!(retention(&thousand), Some(Retention::Revisions { kept: 1_000, every }));
+    }
+
+    #[test]
+    fn the_batch_interval_delays_syncs_within_limits_and_not_with_a_journal() {
+        let seconds = |flags: &str| {
+            let flags = format!("--backend-batch-interval={flags}");
+            let config = Config::from_flags(flags.split(' ')).expect("the flags are valid");
+            let host = host_config(&config, Path::new("spool"), None, Memory::unlimited().shares());
+            host.sync_every.as_secs()
+        };
+        assert_eq!(["0", "-1m", "100ms", "1m", "9h"].map(seconds), [5, 5, 5, 60, 240]);
+        assert_eq!(seconds("1m --consensus=journal --journal=postgres://localhost/etcdd"), 5);
     }
 
     #[test]

@@ -14,9 +14,11 @@ use std::time::Duration;
 
 use backend::Fault;
 use node::{Event, TrimPolicy};
-use units::{Entry, EntryKind, Index};
+use state::RoutineWrite;
+use units::{Entry, Index};
 
 use super::Stores;
+use crate::config::SYNC_GAP_MAX;
 use crate::error::StopReason;
 use crate::latest::Latest;
 use crate::queues::Queues;
@@ -26,16 +28,14 @@ use crate::shutdown::Shutdown;
 /// would make many small files on a busy member, which the engine would merge again and again.
 const GAP_MIN: Duration = Duration::from_secs(1);
 
-/// A sync is put off for at most so many intervals: four minutes with the usual one. etcd's alert
-/// rule for slow commits needs one in five minutes.
+/// The longest wait after a sync has found the disk full. The log is not trimmed meanwhile.
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+/// A sync is put off for at most so many intervals, which are [`SYNC_GAP_MAX`] with the usual one.
 const PUT_OFF_MAX: u32 = 48;
 
 /// A sync is put off only below these bytes of entries. A start applies them in milliseconds.
 const PUT_OFF_BYTES_MAX: u64 = 256 << 10;
-
-/// The first byte of a put, a deletion, a transaction, and a grant or a revocation of a lease: the
-/// key of that field. Other entries can change what a member reads before it applies its log.
-const ROUTINE_WRITES: [u8; 5] = [4 << 3 | 2, 5 << 3 | 2, 6 << 3 | 2, 8 << 3 | 2, 9 << 3 | 2];
 
 /// Syncs the engine regularly, and early if the log could be trimmed by a step afterwards.
 pub(crate) struct EngineSync {
@@ -48,7 +48,8 @@ pub(crate) struct EngineSync {
     pub(crate) durable_index: AtomicU64,
     /// The bytes of the entries that were applied since the last sync began.
     pub(crate) unsynced_bytes: AtomicU64,
-    /// The index of the newest applied entry that is not one of the [`ROUTINE_WRITES`].
+    /// The index of the newest applied entry that is no [`RoutineWrite`]. Such an entry can change
+    /// what a member reads before it applies its log.
     pub(crate) notable_index: AtomicU64,
 }
 
@@ -62,12 +63,14 @@ impl EngineSync {
         let (pause, gap) = (&self.shutdown.sync_pause, GAP_MIN.min(every));
         let is_due = || self.is_due(self.latest.peek(|state| state.applied.index));
         let mut intervals = 0;
-        // If the disk was full, only the interval counts.
-        while pause.wait(if has_room { gap } else { every })
+        // If the disk was full, only the time counts.
+        while pause.wait(if has_room { gap } else { every.min(RETRY_MAX) })
             && (!has_room || pause.wait_until(every - gap, is_due))
         {
             intervals += 1;
-            if !has_room || intervals >= PUT_OFF_MAX || is_due() || !self.can_wait() {
+            let is_last =
+                intervals >= PUT_OFF_MAX || every.saturating_mul(intervals + 1) > SYNC_GAP_MAX;
+            if !has_room || is_last || is_due() || !self.can_wait() {
                 (has_room, intervals) = (self.sync(&mut durable)?, 0);
             }
         }
@@ -92,11 +95,7 @@ impl EngineSync {
     pub(crate) fn note_applied(&self, entries: &[Entry]) {
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let is_routine = |entry: &Entry| {
-            entry.kind == EntryKind::Normal
-                && entry.data.first().is_some_and(|first| ROUTINE_WRITES.contains(first))
-        };
-        if let Some(notable) = entries.iter().rfind(|entry| !is_routine(entry)) {
+        if let Some(notable) = entries.iter().rfind(|entry| RoutineWrite::of(entry).is_none()) {
             self.notable_index.store(notable.index.0, Ordering::Relaxed);
         }
     }
