@@ -61,7 +61,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(20);
 pub struct Neighbours {
     #[command(flatten)]
     tested: Tested,
-    /// The server to compare with, as for versus.
+    /// The servers to compare with, as for versus. The targets refer to the first.
     #[arg(long, default_value = ETCD)]
     reference: String,
     /// Leave out the reference.
@@ -84,9 +84,9 @@ pub struct Neighbours {
 impl Neighbours {
     /// Runs the benchmark, and prints its report. Returns whether all targets are met.
     pub fn run(&self) -> Result<bool, Broken> {
-        let mut sides = self.tested.after((!self.alone).then_some(&*self.reference))?;
-        if let Some(tested) = sides.last_mut().filter(|side| side.server.is_etcdd()) {
-            tested.flags.push(format!("--memory-limit={LIMIT_MIB}MiB"));
+        let mut sides = self.tested.after(self.reference.split(',').filter(|_| !self.alone))?;
+        for side in sides.iter_mut().filter(|side| side.server.is_etcdd()) {
+            side.flags.push(format!("--memory-limit={LIMIT_MIB}MiB"));
         }
         let (size, time) = (plural(self.members, "member"), self.seconds);
         let settings = format!("{size}; {} of {time:?}", plural(self.rounds, "round"));

@@ -1,4 +1,4 @@
-//! Compares two servers with the project's goals for speed, with an ordinary gRPC client.
+//! Compares servers with the project's goals for speed, with an ordinary gRPC client.
 //!
 //! Rows that need the same data share a cluster. The servers take turns on each such store, so the
 //! figures of a row are measured close in time. Rows of puts, gets and transactions have a third
@@ -35,7 +35,7 @@ use turn::{Programs, Turn};
 pub struct Targets {
     #[command(flatten)]
     tested: Tested,
-    /// The server to compare with, as for versus.
+    /// The servers to compare with, as for versus.
     #[arg(long, default_value = ETCD)]
     reference: String,
     /// The tool that saves a snapshot of the server to test; default: the one beside it.
@@ -44,8 +44,10 @@ pub struct Targets {
     /// The tool that restores this snapshot; default: the one beside the server.
     #[arg(long)]
     etcdutl: Option<PathBuf>,
+    /// As --etcdctl, for the first server to compare with.
     #[arg(long)]
     reference_etcdctl: Option<PathBuf>,
+    /// As --etcdutl, for that server.
     #[arg(long)]
     reference_etcdutl: Option<PathBuf>,
     /// The measurements; default: all.
@@ -68,14 +70,19 @@ pub struct Targets {
 impl Targets {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
     pub fn run(&self) -> Result<bool, Broken> {
-        let (sides, rows) = (self.tested.after([&*self.reference])?, Row::selected(&self.rows));
-        let tools = [&self.reference_etcdctl, &self.reference_etcdutl];
-        let reference = Programs::find(&sides[0], tools, &rows)?;
-        let tested = Programs::find(&sides[1], [&self.etcdctl, &self.etcdutl], &rows)?;
+        let sides = self.tested.after(self.reference.split(','))?;
+        let (rows, mut programs) = (Row::selected(&self.rows), Vec::new());
+        for (position, side) in sides.iter().enumerate() {
+            let tools = match position {
+                0 => [&self.reference_etcdctl, &self.reference_etcdutl],
+                _ if position + 1 == sides.len() => [&self.etcdctl, &self.etcdutl],
+                _ => [&None; 2],
+            };
+            programs.push(Some(Programs::find(side, tools, &rows)?));
+        }
         let rounds = plural(self.rounds, "round");
         let settings = format!("{rounds} of {:?} a load; generator: tonic", self.seconds);
         let mut runner = Runner::new(Report::new(names(&sides), &settings));
-        let mut programs = vec![Some(reference), Some(tested)];
         if !self.no_floor {
             runner.report.servers.push("floor".to_owned());
             programs.push(None);

@@ -11,8 +11,9 @@ use crate::report::table;
 use crate::side::pids;
 use crate::wire::Broken;
 
-/// A crate has its own row if it has this share of the instructions of some request.
-const SHARE_MIN: f64 = 0.04;
+/// A crate has its own row if it has this share of the instructions of some request. That includes
+/// the ten largest of a put.
+const SHARE_MIN: f64 = 0.025;
 
 /// The row of all other crates, and of functions without symbols.
 const OTHERS: &str = "others";

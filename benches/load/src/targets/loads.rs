@@ -88,9 +88,9 @@ impl LoadRunner {
         Ok(match row {
             Row::Single1 | Row::Single3 => latency(&self.run(put, 1)?, 1.5),
             Row::Sixteen => latency(&self.run(put, 16)?, 2.5),
-            Row::Puts1 => throughput(&self.run(put, CLIENTS)?, 3.3, Goal::Lower(5.0)),
+            Row::Puts1 => throughput(&self.run(put, CLIENTS)?, 3.3, Goal::Lower(4.0)),
             Row::Puts3 => throughput(&self.run(put, CLIENTS)?, 3.0, Goal::Cost),
-            Row::Gets => {
+            Row::Gets1 | Row::Gets => {
                 let get = Load::Get { keys, serializable: false };
                 throughput(&self.run(get, CLIENTS)?, 3.0, Goal::Cost)
             }

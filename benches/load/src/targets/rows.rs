@@ -15,6 +15,9 @@ pub(crate) enum Row {
     /// Puts of a single client to one member.
     #[value(name = "single-1")]
     Single1,
+    /// Gets of 1,000 clients from one member.
+    #[value(name = "gets-1")]
+    Gets1,
     /// Puts of 1,000 clients to one member.
     #[value(name = "puts-1")]
     Puts1,
@@ -59,6 +62,7 @@ impl Row {
             Self::Compact => "compaction of 0.8 GB",
             Self::Restore => "restore of 0.8 GB",
             Self::Single1 => "put, 1 client, 1 member",
+            Self::Gets1 => "get, 1000 clients, 1 member",
             Self::Puts1 => "put, 1000 clients, 1 member",
             Self::Pages => "page, keys written at random",
             Self::Overwritten => "page, keys overwritten at random",
@@ -74,7 +78,7 @@ impl Row {
     pub(super) fn store(self) -> Store {
         match self {
             Self::Snapshot | Self::Compact | Self::Restore => Store::History,
-            Self::Single1 | Self::Puts1 => Store::Small(1),
+            Self::Single1 | Self::Gets1 | Self::Puts1 => Store::Small(1),
             Self::Pages => Store::Shuffled,
             Self::Overwritten => Store::Overwritten,
             Self::Single3 | Self::Sixteen | Self::Steady | Self::Gets | Self::Puts3 | Self::Txn => {
