@@ -132,8 +132,8 @@ pub(crate) static FLAGS: [Flag; 144] = [
         SettingType::Duration,
         "0s",
         Group::Member,
-        "time between two syncs of the engine if little is written; at least 5s, at most 4m, and \
-         always 5s with a journal",
+        "how long a single member delays the sync of its engine after a few writes of keys; at \
+         least 5s, at most 4m, and always 5s with a journal",
     ),
     idle(
         "backend-batch-limit",

@@ -16,10 +16,6 @@ use crate::disks::{OpenJournal, Scratch};
 /// about a second.
 pub const CHECKPOINT_BYTES_MIN: u64 = 32 << 20;
 
-/// A quiet member skips no sync of its engine after this time. etcd's alert rule for slow commits
-/// needs one in five minutes.
-pub const SYNC_GAP_MAX: Duration = Duration::from_secs(240);
-
 /// Settings of a member.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -58,7 +54,8 @@ pub struct Config {
     /// number.
     pub members_max: Option<usize>,
     /// How often the engine is synced. After a crash, the member applies all later entries again.
-    /// A member with few writes and several voters skips most of these syncs.
+    /// A member with few writes and several voters skips most of these syncs. With a log, only
+    /// writes of keys and leases wait for more than five seconds.
     pub sync_every: Duration,
     /// The directory for received snapshots. They are removed when the member starts.
     pub spool: PathBuf,

@@ -21,6 +21,7 @@ pub use self::defragment::Defragmented;
 pub(crate) use self::defragment::Defragmenter;
 pub use self::detached::OpenJournal;
 pub(crate) use self::engine_sync::EngineSync;
+pub use self::engine_sync::SYNC_GAP_MAX;
 pub(crate) use self::from_etcd::EtcdSnapshots;
 pub(crate) use self::hashes::CompactionHashes;
 pub use self::hashes::KeyspaceHash;

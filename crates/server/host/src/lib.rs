@@ -85,11 +85,11 @@ mod tokens;
 mod upkeep_tasks;
 
 pub use compat::{Ending, Unrepaired};
-pub use config::{CHECKPOINT_BYTES_MIN, Config, Journaling, Resources, SYNC_GAP_MAX};
+pub use config::{CHECKPOINT_BYTES_MIN, Config, Journaling, Resources};
 pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
 pub use disks::{
-    AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, OpenJournal, Pace, Scratch,
-    SnapshotChunk, join_parallel, send_snapshot_file,
+    AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, OpenJournal, Pace, SYNC_GAP_MAX,
+    Scratch, SnapshotChunk, join_parallel, send_snapshot_file,
 };
 pub use error::{Error, StopReason, TimeoutCause};
 pub use handle::Handle;

@@ -18,18 +18,22 @@ use state::RoutineWrite;
 use units::{Entry, Index};
 
 use super::Stores;
-use crate::config::SYNC_GAP_MAX;
 use crate::error::StopReason;
 use crate::latest::Latest;
 use crate::queues::Queues;
 use crate::shutdown::Shutdown;
 
+/// A quiet member skips no sync of its engine after this time. etcd's alert rule for slow commits
+/// needs one in five minutes.
+pub const SYNC_GAP_MAX: Duration = Duration::from_secs(240);
+
 /// The least time between two syncs that are due because much was applied. More frequent syncs
 /// would make many small files on a busy member, which the engine would merge again and again.
 const GAP_MIN: Duration = Duration::from_secs(1);
 
-/// The longest wait after a sync has found the disk full. The log is not trimmed meanwhile.
-const RETRY_MAX: Duration = Duration::from_secs(5);
+/// A longer interval delays only routine writes. It must not delay a new member's first entries,
+/// because a start with an empty engine cannot notice that the log is missing.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// A sync is put off for at most so many intervals, which are [`SYNC_GAP_MAX`] with the usual one.
 const PUT_OFF_MAX: u32 = 48;
@@ -62,16 +66,16 @@ impl EngineSync {
         let mut has_room = self.sync(&mut durable)?;
         let (pause, gap) = (&self.shutdown.sync_pause, GAP_MIN.min(every));
         let is_due = || self.is_due(self.latest.peek(|state| state.applied.index));
-        let mut intervals = 0;
+        let (step, mut waited) = (every.min(CHECK_EVERY), Duration::ZERO);
+        let put_off = every.saturating_mul(PUT_OFF_MAX).min(SYNC_GAP_MAX).max(every);
         // If the disk was full, only the time counts.
-        while pause.wait(if has_room { gap } else { every.min(RETRY_MAX) })
-            && (!has_room || pause.wait_until(every - gap, is_due))
+        while pause.wait(if has_room { gap } else { step })
+            && (!has_room || pause.wait_until(step - gap, is_due))
         {
-            intervals += 1;
-            let is_last =
-                intervals >= PUT_OFF_MAX || every.saturating_mul(intervals + 1) > SYNC_GAP_MAX;
-            if !has_room || is_last || is_due() || !self.can_wait() {
-                (has_room, intervals) = (self.sync(&mut durable)?, 0);
+            waited += step;
+            let interval = if self.can_wait() { put_off } else { every };
+            if !has_room || waited >= interval || is_due() || self.lacks_notable_entry() {
+                (has_room, waited) = (self.sync(&mut durable)?, Duration::ZERO);
             }
         }
         if self.syncs_at_end() {
@@ -108,11 +112,16 @@ impl EngineSync {
     }
 
     fn can_wait(&self) -> bool {
-        let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         self.latest.policy.restarts_from_log
             && self.latest.peek(|state| state.conf_state.voters.len()) > 1
-            && read(&self.unsynced_bytes) < PUT_OFF_BYTES_MAX
-            && read(&self.notable_index) <= read(&self.durable_index)
+            && self.unsynced_bytes.load(Ordering::Relaxed) < PUT_OFF_BYTES_MAX
+    }
+
+    /// Whether a start would find an entry that is no routine write only in the log.
+    fn lacks_notable_entry(&self) -> bool {
+        let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
+        self.latest.policy.restarts_from_log
+            && read(&self.notable_index) > read(&self.durable_index)
     }
 
     fn is_due(&self, applied: Index) -> bool {

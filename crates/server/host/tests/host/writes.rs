@@ -202,8 +202,8 @@ async fn many_bytes_in_few_entries_make_the_engine_sync_early() {
     });
     let (value, mut before, mut syncs) = ("x".repeat(1_000), 0, 0);
     within("syncs", async {
-        // One sync belongs to the start.
-        while syncs < 2 {
+        // Two syncs belong to the start and to its entries.
+        while syncs < 3 {
             write(world.member(ONE), "key", &value).await;
             let unsynced = world.seats[&ONE].engine.unsynced();
             syncs += usize::from(unsynced <= before);
@@ -211,6 +211,17 @@ async fn many_bytes_in_few_entries_make_the_engine_sync_early() {
         }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_interval_does_not_delay_the_first_entries_of_a_new_member() {
+    let world = World::with(1, |config| {
+        config.sync_every = Duration::MAX;
+        (config.trim.step_entries, config.trim.step_bytes) = (u64::MAX, u64::MAX);
+    });
+    // This read follows those entries.
+    assert_eq!(read(world.member(ONE), "key").await, None);
+    poll("a sync", || (world.seats[&ONE].engine.unsynced() == 0).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
