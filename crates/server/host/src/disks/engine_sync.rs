@@ -23,16 +23,16 @@ use crate::latest::Latest;
 use crate::queues::Queues;
 use crate::shutdown::Shutdown;
 
-/// A quiet member skips no sync of its engine after this time. etcd's alert rule for slow commits
-/// needs one in five minutes.
+/// The longest time for which a quiet member puts off a sync of its engine. etcd's alert rule for
+/// slow commits needs one in five minutes.
 pub const SYNC_GAP_MAX: Duration = Duration::from_secs(240);
 
 /// The least time between two syncs that are due because much was applied. More frequent syncs
 /// would make many small files on a busy member, which the engine would merge again and again.
 const GAP_MIN: Duration = Duration::from_secs(1);
 
-/// A longer interval delays only routine writes. It must not delay a new member's first entries,
-/// because a start with an empty engine cannot notice that the log is missing.
+/// How soon entries other than routine writes are synced, however long the interval is. They
+/// include a new member's first ones: with an empty engine, a start cannot notice a missing log.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// A sync is put off for at most so many intervals, which are [`SYNC_GAP_MAX`] with the usual one.

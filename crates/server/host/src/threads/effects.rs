@@ -475,3 +475,23 @@ impl Effects {
 fn is_plain_put(entry: &Entry) -> bool {
     RoutineWrite::of(entry) == Some(RoutineWrite::Put)
 }
+
+#[cfg(test)]
+mod tests {
+    use units::EntryKind;
+
+    use super::{Command, Entry, Index, Term, is_plain_put};
+
+    #[test]
+    fn only_a_put_is_applied_while_messages_wait() {
+        let (mut put, mut delete) = (Command::default(), Command::default());
+        put.put.get_or_insert_default();
+        delete.delete_range.get_or_insert_default();
+        let found = [put, delete].map(|mut command| {
+            command.header.get_or_insert_default().id = 7;
+            let data = state::encode(&command);
+            is_plain_put(&Entry { kind: EntryKind::Normal, term: Term(1), index: Index(1), data })
+        });
+        assert_eq!(found, [true, false]);
+    }
+}
