@@ -61,7 +61,8 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(20);
 pub struct Neighbours {
     #[command(flatten)]
     tested: Tested,
-    /// The servers to compare with, as for versus. The targets refer to the first.
+    /// The servers to compare with, as for versus. The targets refer to the first. An etcdd must
+    /// know --memory-limit.
     #[arg(long, default_value = ETCD)]
     reference: String,
     /// Leave out the reference.

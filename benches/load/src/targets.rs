@@ -27,7 +27,7 @@ use loads::{KEYS, LoadRunner, Measurement, rest};
 use rows::{Row, Store};
 use turn::{Programs, Turn};
 
-/// Compares two servers with the goals for speed, with an ordinary gRPC client.
+/// Compares servers with the goals for speed, with an ordinary gRPC client.
 ///
 /// A round takes about six minutes, and 5 GiB in TMPDIR. Fails if a measurement fails, not if a
 /// target is missed.

@@ -92,7 +92,8 @@ impl LoadRunner {
             Row::Puts3 => throughput(&self.run(put, CLIENTS)?, 3.0, Goal::Cost),
             Row::Gets1 | Row::Gets => {
                 let get = Load::Get { keys, serializable: false };
-                throughput(&self.run(get, CLIENTS)?, 3.0, Goal::Cost)
+                let cpu = if row == Row::Gets1 { Goal::Lower(4.0) } else { Goal::Cost };
+                throughput(&self.run(get, CLIENTS)?, 3.0, cpu)
             }
             Row::Txn => {
                 let txn = Load::Txn { keys, value_bytes: LARGE_VALUE_BYTES };
