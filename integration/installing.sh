@@ -10,6 +10,9 @@ mkdir -p "$tools/bin"
 GOFLAGS="${GOFLAGS:-$(go env GOFLAGS 2> /dev/null || true)} -gcflags=all=-dwarf=false -ldflags=-w"
 export GOFLAGS GOGC=400
 
+# If this is set, a tool that the machine cannot have is left out instead of failing the script.
+optional=
+
 say() { printf 'setup: %s\n' "$*"; }
 
 has() { command -v "$1" > /dev/null; }
@@ -26,8 +29,15 @@ lacks_debian_12() {
         echo "not Debian 12: run the tests on it, or in a container of it"
 }
 
+# Go 1.21 and later download the toolchain that a module needs. Older versions cannot read its file.
 lacks_go() {
-    has go || echo "no Go: install version 1.26 or newer"
+    local module=${BASH_SOURCE[0]%/*}/references/x509
+    (cd "$module" && go list -m) &> /dev/null ||
+        echo "no usable Go: install version $(sed -n 's/^go //p' "$module/go.mod") or newer"
+}
+
+lacks_micromamba() {
+    has micromamba || echo "no micromamba: install it, for the packages of conda-forge"
 }
 
 lacks_namespaces() {
@@ -36,7 +46,8 @@ lacks_namespaces() {
 }
 
 lacks_node() {
-    has node && has npm || echo "no npm: install Node.js and npm"
+    has npm && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' 2> /dev/null ||
+        echo "no usable Node.js: install version 20 or newer, with npm"
 }
 
 lacks_openssl() {
@@ -48,20 +59,23 @@ lacks_pip() {
         echo "no pip: install Python 3 with pip and venv (python3-pip and python3-venv on Debian)"
 }
 
-# available <name> <requirement...>: fails if the machine lacks a requirement of this program, and
-# records the reason.
+lacks_recent_python() {
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null ||
+        echo "no usable Python: install version 3.11 or newer"
+}
+
+# available <name> <requirement...>: whether the machine has the requirements of a tool. If not,
+# the script exits, unless the tool is optional.
 available() {
-    local name=$1 record=$tools/unavailable/$1 requirement reason
+    local name=$1 requirement reason
     shift
     for requirement in "$@"; do
         reason=$("lacks_$requirement")
         [ -n "$reason" ] || continue
-        say "$name is left out: $reason"
-        [ -z "${ETCDD_STRICT_SKIPS:-}" ] || exit 1
-        mkdir -p "${record%/*}" && printf '%s' "$reason" > "$record" || exit 1
+        say "$name cannot be installed: $reason"
+        [ -n "$optional" ] || exit 1
         return 1
     done
-    rm -f "$record"
 }
 
 # is_version <start of a line> <command...>: fails unless a line of the command's output begins like
@@ -110,7 +124,8 @@ need() {
     [ ${#missing[@]} = 0 ] && return
     if ! may_install; then
         say "install these packages of Debian, or their equals, and try again: ${missing[*]}"
-        exit 1
+        [ -n "$optional" ] || exit 1
+        return
     fi
     say "installing ${missing[*]}"
     apt-get update -qq

@@ -17,7 +17,7 @@ services:
     restart: unless-stopped
 
   member:
-    image: etcdd:3.7.5-3
+    image: etcdd:3.7.5-4
     command:
       - etcd
       - --consensus=journal

@@ -8,6 +8,9 @@ permissions:
   contents: read
 
 jobs:
+  suites:
+    uses: ./.github/workflows/suites.yml
+
   build:
     strategy:
       matrix:
@@ -43,7 +46,7 @@ jobs:
             target/dist/etcdd*.tar.gz
 
   draft:
-    needs: build
+    needs: [build, suites]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

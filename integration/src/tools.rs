@@ -17,6 +17,8 @@ pub enum Release {
     V0_1_1,
     /// The release with data format 3.
     V0_1_2,
+    /// The release with command level 10, `etcdd init` and encrypted backups.
+    V0_1_3,
 }
 
 impl Release {
@@ -25,6 +27,7 @@ impl Release {
             Self::V0_1_0 => "826e2c9",
             Self::V0_1_1 => "93cde8e",
             Self::V0_1_2 => "76e9acc",
+            Self::V0_1_3 => "f5305c9",
         }
     }
 }
@@ -60,15 +63,12 @@ impl Server {
 
     /// The server of a release: `COMMIT/etcdd` in the folder that `ETCDD_RELEASES` names. Without
     /// that file, the server is built from the history of this repository and kept beside the
-    /// installed tools. If the variable is empty, the result is `None`.
-    pub fn of_release(release: Release) -> Option<Self> {
+    /// installed tools.
+    pub fn of_release(release: Release) -> Self {
         let folder = env::var_os("ETCDD_RELEASES");
-        if folder.as_ref().is_some_and(|folder| folder.is_empty()) {
-            return None;
-        }
         let given = folder.map(|folder| Path::new(&folder).join(release.commit()).join("etcdd"));
         let built = || Tools::installed().release(release.commit());
-        Some(Self::at(given.filter(|path| path.exists()).unwrap_or_else(built)))
+        Self::at(given.filter(|path| path.exists()).unwrap_or_else(built))
     }
 
     /// The server with this path. Runs it with `--version`.
@@ -113,7 +113,7 @@ impl Server {
 /// Runs a step of building a release.
 fn finish(command: &mut Command) {
     let status = command.status().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    assert!(status.success(), "{command:?}: {status}; building a release needs its commit");
+    assert!(status.success(), "{command:?}: {status}; without the Git history, set ETCDD_RELEASES");
 }
 
 fn parse_version(word: &str) -> Option<(u32, u32, u32)> {
@@ -187,22 +187,19 @@ impl Tools {
     }
 
     /// The command that runs the client program in Java.
-    ///
-    /// Its library needs many downloads, so it is only tested if the variable `ETCDD_JETCD` is set.
-    /// Otherwise the result is `None`.
-    pub fn java_client(&self) -> Option<Command> {
-        env::var_os("ETCDD_JETCD")?;
+    pub fn java_client(&self) -> Command {
         let classes = installed("java/classes");
         let libraries = installed("java/dependency");
         let mut command = Command::new("java");
         command.arg("-cp").arg(format!("{}:{}/*", classes.display(), libraries.display()));
         command.arg("Main");
-        Some(command)
+        command
     }
 
     fn release(&self, commit: &str) -> PathBuf {
         // Releases share their intermediate files. Cargo tells their sources apart only by the time
         // of the last change, so each is unpacked with the present time, after the previous build.
+        fs::create_dir_all(&self.root).expect("the tools directory can be created");
         let alone = fs::File::create(self.root.join(".releases.lock"));
         let _alone = alone.and_then(|file| file.lock().map(|()| file)).expect("a file is locked");
         let root = self.root.join(format!("etcdd-{commit}"));

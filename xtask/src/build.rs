@@ -49,6 +49,36 @@ pub(crate) fn output(command: &mut Command) -> Result<String, String> {
     }
 }
 
+/// The output of a Git command, or `None` if the source is not a Git checkout. A repository in a
+/// parent directory belongs to another project.
+pub(crate) fn git(arguments: &[&str]) -> Result<Option<String>, String> {
+    let run = || Ok(output(Command::new("git").args(arguments))?.trim().to_owned());
+    top().join(".git").exists().then(run).transpose()
+}
+
+/// A Cargo command in the root of the workspace. Spaces separate its arguments.
+pub(crate) fn cargo(arguments: &str) -> Command {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(arguments.split_whitespace()).current_dir(top());
+    // `cargo run` sets these for xtask. Build scripts that watch them would run again, and
+    // everything that plain Cargo has built on top of them would be recompiled.
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
+    cargo
+}
+
+/// Installs test tools. Spaces separate their names.
+pub(crate) fn install(tools: &str) -> Result<(), String> {
+    if tools.is_empty() {
+        return Ok(());
+    }
+    finish(Command::new("integration/setup").args(tools.split_whitespace()))
+}
+
 /// The Rust compiler that Cargo uses.
 pub(crate) fn rustc() -> Command {
     Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))

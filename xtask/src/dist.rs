@@ -9,7 +9,7 @@ pub(crate) mod options;
 pub(crate) mod programs;
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -102,10 +102,12 @@ fn archive(options: &Options, programs: &Programs) -> Result<PathBuf, String> {
     pack(&name)
 }
 
-/// The time of the newest commit, in seconds since 1970.
+/// The time of the newest commit, in seconds since 1970. In a source archive, it is the time of
+/// `Cargo.toml`, because `git archive` gives each file the time of the commit.
 pub(crate) fn commit_time() -> Result<String, String> {
-    let time = build::output(Command::new("git").args(["log", "-1", "--format=%ct"]))?;
-    Ok(time.trim().to_owned())
+    let manifest = top().join("Cargo.toml");
+    let file = fs::metadata(&manifest).map_err(|error| failed("reading", &manifest, &error))?;
+    Ok(build::git(&["log", "-1", "--format=%ct"])?.unwrap_or_else(|| file.mtime().to_string()))
 }
 
 /// A `tar` command for files in this folder. Order, owners and times are fixed, so that equal
@@ -121,7 +123,6 @@ pub(crate) fn reproducible_tar(folder: &Path) -> Result<Command, String> {
 mod tests {
     use crate::build::metadata;
 
-    /// Tests of the archive and the image get programs with more features than the defaults.
     #[test]
     fn the_default_programs_have_the_journal_in_postgresql() {
         let packages = metadata().expect("Cargo reads the workspace").packages;

@@ -1,7 +1,8 @@
 //! `cargo xtask features`: checks that the programs compile with each feature alone, with the
 //! default ones, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`, prints
 //! their sizes, and runs them. `--check` and `--sizes` each run one of these steps. `--quick` is
-//! the short form of `--check` for CI: it checks only none, all, and the smallest programs.
+//! the short form of `--check` for the `features` suite: it
+//! checks only none, all, and the smallest programs.
 //!
 //! This task also checks that no package of the workspace adds parts to the defaults.
 
@@ -12,7 +13,7 @@ use std::process::Command;
 use cargo_metadata::{DependencyKind, Package};
 use harness::{MemberSetup, PATIENCE, READY_LINE};
 
-use crate::build::{finish, metadata, target, usage};
+use crate::build::{cargo, finish, metadata, target, usage};
 use crate::dist::options::PROFILE;
 
 pub(crate) const DOES: &str =
@@ -51,7 +52,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     }
 }
 
-fn check_extremes() -> Result<(), String> {
+/// Checks the builds with no features, with all, and with the fewest useful ones.
+pub(crate) fn check_extremes() -> Result<(), String> {
     let packages = metadata()?.packages;
     if let Some(package) = packages.iter().find(|package| adds_parts(package)) {
         return Err(format!(
@@ -86,8 +88,8 @@ fn check_each() -> Result<(), String> {
 fn smallest() -> Result<(), String> {
     let target = target()?.join("smallest");
     for (package, program, features) in SMALLEST {
-        let mut command = Command::new(env!("CARGO"));
-        command.args(["build", "--quiet", "--profile", PROFILE, "--no-default-features"]);
+        let mut command = cargo("build");
+        command.args(["--quiet", "--profile", PROFILE, "--no-default-features"]);
         command.args(["--package", package, "--features", features]);
         command.arg("--target-dir").arg(&target);
         command.env("CARGO_PROFILE_OPTIMIZED_DEBUG", "false");
@@ -147,8 +149,8 @@ fn features<'a>(packages: &'a [Package], program: &str) -> Vec<&'a str> {
 /// Runs clippy with the features that `flags` choose and `choice` describes. It also reports code
 /// that they leave unused.
 fn clippy(program: &str, choice: &str, flags: &[&str]) -> Result<(), String> {
-    let mut command = Command::new(env!("CARGO"));
-    command.args(["clippy", "--quiet", "--package", program, "--no-default-features"]);
+    let mut command = cargo("clippy");
+    command.args(["--quiet", "--package", program, "--no-default-features"]);
     command.args(["--config", ".cargo/no-cxx.toml"]).args(flags).args(["--", "-D", "warnings"]);
     finish(&mut command).map_err(|error| format!("{program} with {choice}: {error}"))?;
     println!("{program} with {choice}: ok");

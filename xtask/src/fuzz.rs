@@ -5,8 +5,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::build::{finish, output, target, top, usage};
-use crate::test::Parts;
+use crate::build::{cargo, finish, output, target, top, usage};
 
 pub(crate) const DOES: &str = "fuzz the parsers, guided by coverage: [TARGET] [--minutes N]";
 
@@ -18,7 +17,7 @@ const TIMEOUT_S: u32 = 30;
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let (chosen, seconds) = options(arguments).unwrap_or_else(|| usage(USAGE));
-    let mut build = Parts::InRust.cargo("build");
+    let mut build = cargo("build --package=etcdd-fuzz");
     build.args(["--features=etcdd-fuzz/libfuzzer", "--bin", PROGRAM]);
     finish(build.env("RUSTC_WORKSPACE_WRAPPER", top().join(".cargo/instrument")))?;
     let target = target()?;

@@ -199,9 +199,8 @@ fn checksum(file: &Path) -> Result<String, String> {
 
 /// The time of the newest commit, in the notation that the image format requires.
 fn created() -> Result<String, String> {
-    let mut git = Command::new("git");
-    git.env("TZ", "UTC").args(["log", "-1", "--format=%cd"]);
-    let text = output(git.arg("--date=format-local:%Y-%m-%dT%H:%M:%SZ"))?;
+    let time = format!("--date=@{}", crate::dist::commit_time()?);
+    let text = output(Command::new("date").args(["--utc", &time, "+%Y-%m-%dT%H:%M:%SZ"]))?;
     Ok(text.trim().to_owned())
 }
 

@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::build::{empty, finish, output, target, top, usage};
+use crate::build::{empty, finish, git, install, output, target, top, usage};
 use crate::dist::options::Options;
 use crate::image::{REPOSITORY, image, tag};
 use crate::packages;
-use crate::test::Parts;
+use crate::selection::{Binaries, Selection};
 
 pub(crate) const DOES: &str = "test members in containers, with all parts; \
     --quick: only default parts; NAME …: these tests; \
@@ -42,75 +42,83 @@ const STARTS_IN: Duration = Duration::from_secs(60);
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let names: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match &names[..] {
-        // These are the programs of `cargo xtask test`, so nothing is compiled again after it.
-        ["--quick"] => containers(Parts::InRust, &QUICK),
-        ["autopilot"] => containers(Parts::InRust, &["autopilot::"]),
-        [DOCKERFILE] => containers(Parts::InRust, &[DOCKERFILE]),
+        ["--quick"] => containers(Binaries::Debug, &QUICK),
+        ["autopilot"] => containers(Binaries::Debug, &["autopilot::"]),
+        [DOCKERFILE] => containers(Binaries::Debug, &[DOCKERFILE]),
         ["amd64" | "arm64", ..] => platforms(arguments),
         ["failover"] => failover(),
         ["migration", names @ ..] => migration(names),
         names if names.iter().all(|name| !name.starts_with('-')) => {
-            finish(Command::new("integration/setup").arg("compilers"))?;
-            containers(Parts::All, &[names, &["--skip", DOCKERFILE]].concat())
+            containers(Binaries::AllComponents, &[names, &["--skip", DOCKERFILE]].concat())
         }
         _ => usage("integration [--quick | NAME … | migration [NAME …] | failover | arm64 …]"),
     }
 }
 
 /// Runs the tests in containers that these arguments select.
-fn containers(parts: Parts, tests: &[&str]) -> Result<(), String> {
-    finish(Command::new("integration/setup").arg("containers"))?;
-    let root = if tests == [DOCKERFILE] { "builder" } else { "debian" };
-    finish(Command::new("packaging/setup").arg(root))?;
-    finish(parts.cargo("build").args(["--bins", "--test", "containers"]))?;
-    let target = target()?;
-    let folder = target.join("integration");
+fn containers(binaries: Binaries, names: &[&str]) -> Result<(), String> {
+    install("containers etcd-3.5.1 postgresql")?;
+    install(if names == [DOCKERFILE] { "builder" } else { "debian" })?;
+    let directory = binaries.build()?;
+    in_docker(tests("containers", &directory).args(names), &directory)
+}
+
+/// The command for a target of `integration`, to which the names of tests can be added.
+fn tests(target: &str, binaries: &Path) -> Command {
+    let mut tests = Selection::DRIVERS.cargo("test");
+    tests.args(["--test", target, "--", "--nocapture"]).env("ETCDD_BIN", binaries.join("etcdd"));
+    tests.env("RUST_TEST_THREADS", "1");
+    tests
+}
+
+/// Runs tests with a Docker engine, and with an image and packages of these binaries.
+pub(crate) fn in_docker(tests: &mut Command, binaries: &Path) -> Result<(), String> {
+    let folder = target()?.join("integration");
     empty(&folder)?;
-    let options = [("binaries", target.join("debug")), ("output", folder.clone())];
+    let options = [("binaries", binaries), ("output", &folder)];
     let options =
         Options::read(&options.map(|(name, path)| format!("--{name}={}", path.display())))?;
     let image = image(&options, REPOSITORY)?;
     packages::for_tests(&options)?;
     let engine = Engine::find(&folder)?;
     finish(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
-    let mut suite = engine.configure(parts.cargo("test"));
-    suite.args(["--test", "containers", "--"]).env("ETCDD_PACKAGES", &folder);
-    // The tests run one after the other, because each of them starts three members.
-    suite.args(["--nocapture", "--test-threads=1"]).args(tests).env("ETCDD_IMAGE", tag()?);
-    report(&mut suite, &engine, &folder.join("report.md"))
+    engine.configure(tests);
+    tests.env("ETCDD_PACKAGES", &folder).env("ETCDD_IMAGE", tag()?);
+    report(tests, &engine, &folder.join("report.md"))
 }
 
 /// Runs the programs of the architecture in the first argument beside those of this machine.
 fn platforms(arguments: &[String]) -> Result<(), String> {
     let mut arguments = arguments.to_vec();
     arguments[0].insert_str(0, "--arch=");
-    let programs = Options::read(&arguments)?.programs()?;
-    finish(Parts::InRust.cargo("build").args(["--bins", "--test", "platforms"]))?;
-    let mut suite = Parts::InRust.cargo("test");
-    suite.args(["--test", "platforms"]).env("ETCDD_FOREIGN", &programs.folder);
-    finish(suite.env("ETCDD_EMULATOR", programs.architecture.emulator().join(" ")))
+    install("etcd-3.5.1")?;
+    with_emulator(&mut tests("platforms", &Binaries::Debug.build()?), &arguments)
+}
+
+/// Runs tests with the binaries that these options of `dist` build, and with their emulator.
+pub(crate) fn with_emulator(tests: &mut Command, options: &[String]) -> Result<(), String> {
+    let programs = Options::read(options)?.programs()?;
+    tests.env("ETCDD_FOREIGN", &programs.folder);
+    finish(tests.env("ETCDD_EMULATOR", programs.architecture.emulator().join(" ")))
 }
 
 /// Runs the migrations from each version of etcd, and the generated scripts on mixed clusters. The
 /// programs are optimized, because one test moves gigabytes.
 fn migration(names: &[&str]) -> Result<(), String> {
-    finish(Command::new("integration/setup").arg("migration"))?;
-    finish(Parts::InRust.cargo("build").args(["--release", "--bins"]))?;
-    let run = |program: &str, names: &[&str]| {
-        let mut suite = Parts::InRust.cargo("test");
-        suite.args(["--release", "--test", program, "--", "--nocapture", "--test-threads=1"]);
-        finish(suite.args(names).env("ETCDD_MIXED", "all"))
+    install("migration")?;
+    let binaries = Binaries::Release.build()?;
+    let run = |target: &str, names: &[&str]| {
+        finish(tests(target, &binaries).args(names).env("ETCDD_MIXED", "all"))
     };
     run("migration", names)?;
     if names.is_empty() { run("differential", &["mixed::", "careless::"]) } else { Ok(()) }
 }
 
-/// Runs the black-box test that kills and freezes leaders, with more rounds than in CI.
+/// Runs the black-box test that kills and freezes leaders, with more rounds than in its suite.
 fn failover() -> Result<(), String> {
-    finish(Parts::InRust.cargo("build").args(["--bins", "--test", "blackbox"]))?;
-    let mut suite = Parts::InRust.cargo("test");
-    suite.args(["--test", "blackbox", "--", "--nocapture", "failover::kills_and_freezes"]);
-    finish(suite.env("ETCDD_ROUNDS", FAULTS))
+    install("etcd-3.5.1")?;
+    let mut tests = tests("blackbox", &Binaries::Debug.build()?);
+    finish(tests.arg("failover::kills_and_freezes").env("ETCDD_ROUNDS", FAULTS))
 }
 
 /// Runs the tests. Prints their output, and writes it to the report with the versions of Docker,
@@ -121,9 +129,9 @@ fn report(suite: &mut Command, engine: &Engine, path: &Path) -> Result<(), Strin
         "info",
         "--format=Docker {{.ServerVersion}}, {{.Driver}}, Linux {{.KernelVersion}}",
     ]))?;
-    let commit = output(Command::new("git").args(["log", "-1", "--format=%h of %cs"]))?;
+    let commit = git(&["log", "-1", "--format=%h of %cs"])?.unwrap_or_else(|| "unknown".into());
     let mut file = File::create(path).map_err(written)?;
-    write!(file, "# Members in containers\n\n{about}Commit {commit}\n```text\n")
+    write!(file, "# Members in containers\n\n{about}Commit {commit}\n\n```text\n")
         .map_err(written)?;
     let begin = Instant::now();
     let child = suite.current_dir(top()).stdout(Stdio::piped()).spawn();
@@ -199,15 +207,16 @@ impl Engine {
     }
 
     fn docker(&self) -> Command {
-        self.configure(Command::new("docker"))
+        let mut docker = Command::new("docker");
+        self.configure(&mut docker);
+        docker
     }
 
     /// Makes a program use this engine.
-    fn configure(&self, mut program: Command) -> Command {
+    fn configure(&self, program: &mut Command) {
         if let Some(Started { folder, .. }) = &self.started {
             program.env("DOCKER_HOST", host(folder));
         }
-        program
     }
 }
 

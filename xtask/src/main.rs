@@ -13,9 +13,9 @@ mod nemesis;
 mod packages;
 mod pgo;
 mod scratch;
+mod selection;
 mod semver;
 mod sim;
-mod skips;
 mod test;
 mod tidy;
 

@@ -1,12 +1,12 @@
-//! `cargo xtask nemesis`: runs real members and etcd's own clients under random faults. It uses the
-//! programs of `cargo xtask test`. `benches/nemesis` has the rig.
+//! `cargo xtask nemesis`: runs real members and etcd's own clients under random faults.
+//! `benches/nemesis` has the rig.
 
 use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::build::{copy, finish, target};
-use crate::test::Parts;
+use crate::build::{cargo, copy, finish, install, target};
+use crate::selection::{Binaries, Selection};
 
 pub(crate) const DOES: &str = "run members and clients under random faults: \
     [--all-parts] --seeds N,…, --runs N, --server etcd|both, --help; planted: find known bugs";
@@ -25,23 +25,39 @@ const BUGS: [(&str, &str); 4] = [
 const RUN_FOR_BUGS: [&str; 2] = ["--seeds=364", "--rounds=1"];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
-    finish(&mut Command::new("integration/setup"))?;
-    let (parts, arguments) = match arguments {
-        [only] if only == "planted" => return planted(),
-        [first, rest @ ..] if first == "--all-parts" => (Parts::All, rest),
-        _ => (Parts::InRust, arguments),
-    };
-    finish(parts.cargo("build").arg("--bins"))?;
-    finish(Command::new(target()?.join("debug").join(PROGRAM)).args(arguments))
+    install("client-nemesis etcd-3.7 iproute2 openssl postgresql")?;
+    let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+    match &arguments[..] {
+        ["planted"] => planted(),
+        ["--all-parts", rest @ ..] => play(Binaries::AllComponents, rest),
+        all => play(Binaries::RustComponents, all),
+    }
 }
 
+/// Runs the nemesis with these arguments on a build of the server.
+pub(crate) fn play(binaries: Binaries, arguments: &[&str]) -> Result<(), String> {
+    build()?;
+    let mut nemesis = Command::new(target()?.join("debug").join(PROGRAM));
+    if !arguments.iter().any(|argument| argument.starts_with("--programs")) {
+        nemesis.arg("--programs").arg(binaries.build()?);
+    }
+    finish(nemesis.args(arguments))
+}
+
+/// With a test target, the libraries get the same features as for the black-box tests.
+fn build() -> Result<(), String> {
+    finish(&mut Selection::DRIVERS.cargo("build --bin=etcdd-nemesis --test=platforms"))
+}
+
+/// Checks that the nemesis finds each of the [`BUGS`].
 fn planted() -> Result<(), String> {
     let folder = TempDir::new().map_err(|error| format!("no temporary folder: {error}"))?;
     let built = target()?.join("debug");
-    finish(Parts::InRust.cargo("build").args(["--bin=etcdd", "--features=etcdd-api/planted"]))?;
+    build()?;
+    finish(&mut cargo("build --bin=etcdd --features=etcdd-api/planted"))?;
     copy(&built.join("etcdd"), folder.path())?;
     // This also puts the ordinary server back.
-    finish(Parts::InRust.cargo("build").arg("--bins"))?;
+    Binaries::Debug.build()?;
     for program in ["etcdctl", "etcdutl", PROGRAM] {
         copy(&built.join(program), folder.path())?;
     }

@@ -26,7 +26,7 @@ use cargo_metadata::{Dependency, DependencyKind, MetadataCommand, Package};
 use rustdoc_types::{Crate, FORMAT_VERSION};
 
 use self::{index::Index, listing::Listing};
-use crate::build::{finish, target, top};
+use crate::build::{cargo, finish, target, top};
 
 pub(crate) const DOES: &str =
     "find breaks of the released Rust API; or: list COMMIT, compare OLD_COMMIT NEW_COMMIT";
@@ -145,8 +145,8 @@ fn offered_with_dependencies(all: &[Package]) -> Vec<&Package> {
 /// Runs rustdoc on the packages, and reads its output.
 fn document(root: &Path, target: &Path, packages: &[&Package]) -> Result<Vec<Crate>, String> {
     let cargo = |task: &str| {
-        let mut cargo = Command::new(env!("CARGO"));
-        cargo.args([task, "--quiet", "--manifest-path"]).arg(root.join("Cargo.toml"));
+        let mut cargo = cargo(task);
+        cargo.args(["--quiet", "--manifest-path"]).arg(root.join("Cargo.toml"));
         cargo.env("CARGO_TARGET_DIR", target).env("RUSTDOC", top().join(".cargo/rustdoc-json"));
         cargo
     };

@@ -1,226 +1,174 @@
-//! `cargo xtask test`: runs all tests. First installs etcd's own programs and the client programs
-//! that the black-box tests need, and builds the servers that they start.
+//! `cargo xtask test`: runs test suites. `suites` lists them, and `step` runs their steps.
 
-use std::io::{self, Read, Seek, Write};
+pub(crate) mod step;
+pub(crate) mod suites;
+
+use std::env;
 use std::process::Command;
-use std::{env, iter, thread};
+use std::time::Instant;
 
-use cargo_metadata::Message;
-use parking_lot::Mutex;
+use self::step::Step;
+use self::suites::{SUITES, Suite};
+use crate::build::{cargo, finish, install};
 
-use crate::build::{finish, output, target, top};
-use crate::scratch::Scratch;
-use crate::skips::Skips;
+pub(crate) const DOES: &str = "run test suites: [SUITE… | all] [NAME…]; --help lists them";
 
-pub(crate) const DOES: &str = "install what the tests need, and run them; \
-    --all-parts: also those of RocksDB, earlier releases and the example; \
-    --no-system-packages: install nothing outside the folder of the tools";
+const USAGE: &str = "\
+usage: cargo xtask test [SUITE... | all] [NAME...] [OPTION...] [-- TEST OPTION...]
 
-/// The variable that names a folder with the servers of earlier releases. The tests build a server
-/// that it lacks, which takes minutes. If it is empty, they are skipped.
-const RELEASES: &str = "ETCDD_RELEASES";
+Runs the suites, or only their tests with NAME in the name. Each suite installs its own tools.
 
-/// The packages that need RocksDB. They are excluded by default, because compiling its C++ code
-/// takes longer than compiling all other code.
-const OF_ROCKSDB: [&str; 4] =
-    ["etcdd-backend-rocksdb", "etcdd-parts-bench", "etcdd-raftlog-rocksdb", "etcdd-store-rocksdb"];
+  --all-parts           run default, blackbox, differential, ecosystem, components and features
+  --no-system-packages  fail instead of installing a system package
+
+Suites:";
+
+/// The suites in which a test name is looked up if no suite is named.
+const SEARCHED: [&str; 5] = ["default", "blackbox", "differential", "ecosystem", "chaos"];
+
+const ALL_PARTS: [&str; 6] =
+    ["default", "blackbox", "differential", "ecosystem", "components", "features"];
+
+const NO_SYSTEM_PACKAGES: &str = "--no-system-packages";
+
+#[derive(Debug, Default, PartialEq)]
+struct Request<'a> {
+    suites: Vec<&'a str>,
+    /// Test names, and everything after `--`.
+    test_arguments: Vec<&'a str>,
+    has_cargo_flags: bool,
+}
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
-    const FLAGS: [&str; 2] = ["--all-parts", "--no-system-packages"];
-    let (flags, others) =
-        arguments.iter().partition::<Vec<_>, _>(|word| FLAGS.contains(&word.as_str()));
-    let [has_all_parts, declines] = FLAGS.map(|flag| flags.iter().any(|given| *given == flag));
-    let setup = || {
-        let mut setup = Command::new("integration/setup");
-        setup.envs(declines.then_some(("ETCDD_SYSTEM_PACKAGES", "no")));
-        setup
+    let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+    let without = |flag: &'static str| arguments.iter().filter(move |word| **word != flag);
+    let mut own = arguments.iter().take_while(|word| **word != "--");
+    if own.any(|word| ["--help", "-h", "--list"].contains(word)) {
+        println!("{USAGE}");
+        SUITES.iter().for_each(|suite| println!("  {:13} {}", suite.name, suite.about));
+        return Ok(());
+    }
+    if arguments.contains(&NO_SYSTEM_PACKAGES) {
+        // Every setup script below this process must see the variable.
+        let mut this = Command::new(env::current_exe().map_err(|error| error.to_string())?);
+        this.env("ETCDD_SYSTEM_PACKAGES", "no");
+        return finish(this.arg("test").args(without(NO_SYSTEM_PACKAGES)));
+    }
+    let request = Request::parse(&arguments)?;
+    if !request.has_cargo_flags {
+        return request.run();
+    }
+    let selection = if arguments.contains(&"--all-parts") {
+        install("compilers")?;
+        "--features=parts"
+    } else {
+        "--features=parts-in-rust --exclude=*-rocksdb --exclude=etcdd-parts-bench"
     };
-    all(if has_all_parts { Parts::All } else { Parts::InRust }, setup, &others)
+    let workspace = format!("--workspace --exclude=etcdd-all {selection}");
+    finish(&mut cargo(&format!("build {workspace} --bins --test=usage")))?;
+    finish(cargo(&format!("test {workspace}")).args(without("--all-parts")))
 }
 
-/// The parts that are tested.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Parts {
-    /// Also the parts of `integration/custom`.
-    All,
-    /// The workspace's parts that need no C++ compiler.
-    InRust,
-}
-
-impl Parts {
-    /// A Cargo command for all packages that can be compiled with these parts.
-    ///
-    /// All commands name the same packages and features. Otherwise Cargo would choose other
-    /// features for the libraries, and compile them again.
-    pub(crate) fn cargo(self, command: &str) -> Command {
-        let mut cargo = cargo();
-        cargo.args([command, "--workspace"]);
-        match self {
-            Self::All => cargo.arg("--features=etcdd-server/parts"),
-            Self::InRust => cargo
-                .arg("--features=etcdd-server/parts-in-rust")
-                .args(OF_ROCKSDB.map(|package| format!("--exclude={package}"))),
-        };
-        cargo
-    }
-}
-
-fn all(
-    parts: Parts,
-    setup: impl Fn() -> Command + Sync,
-    arguments: &[&String],
-) -> Result<(), String> {
-    if parts == Parts::All {
-        finish(setup().arg("compilers"))?;
-    }
-    // Installing often waits for downloads, so the build runs at the same time.
-    let (installed, black_box) = thread::scope(|scope| {
-        let installing = scope.spawn(|| finish(&mut setup()));
-        let built = build_tests(parts.cargo("build").args(["--bins", "--test", BLACK_BOX]));
-        (installing.join().expect("installing does not panic"), built)
-    });
-    installed?;
-    let black_box = black_box?.pop().ok_or(format!("cargo has not built the tests {BLACK_BOX}"))?;
-
-    let for_programs = for_programs(arguments);
-    let arguments = for_programs.as_deref().unwrap_or(arguments);
-    let (skips, scratch) = (Skips::new()?, Scratch::new());
-    let processors = thread::available_parallelism().map_or(1, usize::from);
-    let run = |mut command: Command| {
-        skips.collect_from(&mut command);
-        command.envs(scratch.iter().map(|scratch| ("TMPDIR", scratch.path())));
-        // Tests often wait, so a program runs one more at a time than there are processors.
-        set_default(&mut command, "RUST_TEST_THREADS", &(processors + 1).to_string());
-        if parts == Parts::InRust {
-            set_default(&mut command, RELEASES, "");
+impl<'a> Request<'a> {
+    fn parse(arguments: &[&'a str]) -> Result<Self, String> {
+        let (mut request, mut words) = (Self::default(), arguments.iter().copied());
+        let (mut names_suites, mut has_all_parts) = (false, false);
+        for word in words.by_ref().take_while(|word| *word != "--") {
+            let named = SUITES.iter().map(|suite| suite.name);
+            let named = Vec::from_iter(named.filter(|name| word == *name || word == "all"));
+            match word {
+                "--all-parts" => has_all_parts = true,
+                // A failure never stops the remaining tests.
+                "--no-fail-fast" => {}
+                _ if word.starts_with('-') && names_suites => {
+                    return Err(format!("unknown option {word}: put test options after --"));
+                }
+                _ if word.starts_with('-') => request.has_cargo_flags = true,
+                _ if named.is_empty() || request.has_cargo_flags => {
+                    request.test_arguments.push(word)
+                }
+                _ => {
+                    names_suites = true;
+                    request.suites.extend(named);
+                }
+            }
         }
-        run_and_show(command.args(arguments), &skips).err()
-    };
-    if for_programs.is_none() {
-        return run(parts.cargo("test")).map_or(Ok(()), Err);
+        if has_all_parts {
+            request.suites.extend(ALL_PARTS);
+        } else if !names_suites {
+            let count = if request.test_arguments.is_empty() { 1 } else { SEARCHED.len() };
+            request.suites.extend(&SEARCHED[..count]);
+        }
+        request.test_arguments.extend(words);
+        Ok(request)
     }
-    let failures = thread::scope(|scope| -> Result<Vec<String>, String> {
-        let black_box = scope.spawn(|| run(black_box));
-        let programs = Mutex::new(other_tests(parts)?.into_iter());
-        let next = || programs.lock().next();
-        let failures = thread::scope(|scope| {
-            let lane = || iter::from_fn(next).filter_map(run).collect::<Vec<_>>();
-            let lanes = [(); PROGRAMS_AT_ONCE].map(|()| scope.spawn(lane));
-            lanes.map(|lane| lane.join().expect("running tests does not panic")).concat()
-        });
-        let black_box = black_box.join().expect("running tests does not panic");
-        Ok(failures.into_iter().chain(black_box).collect())
-    })?;
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
-}
 
-/// Builds all tests but the black-box tests. Returns their commands, which take the arguments of a
-/// test program.
-fn other_tests(parts: Parts) -> Result<Vec<Command>, String> {
-    let mut commands = Vec::new();
-    if parts == Parts::All {
-        // This example is outside the workspace, so `cargo test --workspace` does not include it.
-        let mut example = cargo();
-        example.args([
-            "test",
-            "--locked",
-            "--manifest-path",
-            "integration/custom/Cargo.toml",
-            "--",
-        ]);
-        example.env("CARGO_TARGET_DIR", target()?).current_dir(top());
-        commands.push(example);
+    fn run(&self) -> Result<(), String> {
+        let (mut summary, mut failed) = (String::new(), Vec::new());
+        for suite in SUITES.iter().filter(|suite| self.suites.contains(&suite.name)) {
+            for (title, seconds, result) in self.run_suite(suite) {
+                failed.extend(result.is_err().then_some(suite.name));
+                let result = result.map_or_else(|why| format!("FAILED: {why}"), |()| "ok".into());
+                summary += &format!("{seconds:6} s  {}: {title}: {result}\n", suite.name);
+            }
+        }
+        if summary.is_empty() {
+            let (names, suites) = (self.test_arguments.join(" "), self.suites.join(", "));
+            return Err(format!("no test matches {names:?} in {suites}; --help lists the suites"));
+        }
+        print!("\n{summary}");
+        failed.dedup();
+        if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
     }
-    commands.extend(build_tests(parts.cargo("test").arg("--no-run"))?);
-    let mut documentation = parts.cargo("test");
-    documentation.args(["--doc", "--no-fail-fast", "--"]).current_dir(top());
-    commands.push(documentation);
-    Ok(commands)
-}
 
-/// Runs a build. Returns a command for each test program that it has built.
-fn build_tests(cargo: &mut Command) -> Result<Vec<Command>, String> {
-    let messages = output(cargo.arg("--message-format=json-render-diagnostics"))?;
-    let programs = Message::parse_stream(messages.as_bytes()).filter_map(|message| {
-        let Ok(Message::CompilerArtifact(built)) = message else { return None };
-        let mut program = Command::new(built.executable.filter(|_| built.profile.test)?);
-        // Cargo also starts tests in the folder of their package.
-        program.current_dir(built.manifest_path.parent()?);
-        Some(program)
-    });
-    let mut programs: Vec<Command> = programs.collect();
-    programs.sort_by(|one, other| one.get_current_dir().cmp(&other.get_current_dir()));
-    Ok(programs)
-}
-
-/// The arguments for the test programs: the parts of names that select tests, and everything after
-/// two dashes. `None` if there is a flag for Cargo, which must then run the programs.
-fn for_programs<'a>(arguments: &[&'a String]) -> Option<Vec<&'a String>> {
-    let dashes = arguments.iter().position(|word| *word == "--").unwrap_or(arguments.len());
-    let (names, rest) = arguments.split_at(dashes);
-    // All programs run in any case.
-    let names = names.iter().filter(|word| **word != "--no-fail-fast");
-    let has_flag = names.clone().any(|word| word.starts_with('-'));
-    (!has_flag).then(|| names.chain(rest.iter().skip(1)).copied().collect())
-}
-
-/// The tests that run beside all others, because they mostly wait for the servers that they start.
-const BLACK_BOX: &str = "blackbox";
-
-/// How many other test programs run at a time. With one, a processor is often idle, because the
-/// last tests of a program wait or use a single thread.
-const PROGRAMS_AT_ONCE: usize = 2;
-
-/// Runs a command, and shows its output in one piece when it has ended.
-fn run_and_show(command: &mut Command, skips: &Skips) -> Result<(), String> {
-    let folder = command.get_current_dir().and_then(|folder| folder.strip_prefix(top()).ok());
-    let folder = folder.unwrap_or(top()).display().to_string();
-    let name = format!("{} in {folder}", command.get_program().display());
-    // Cargo stops at the first program with a failure, so its output can lack other failures.
-    let may_excuse =
-        command.get_program() != env!("CARGO") && env::var_os("ETCDD_STRICT_SKIPS").is_none();
-    let mut run = || -> io::Result<_> {
-        let (mut file, mut printed) = (tempfile::tempfile()?, Vec::new());
-        let status = command.stdout(file.try_clone()?).stderr(file.try_clone()?).status()?;
-        file.rewind()?;
-        file.read_to_end(&mut printed)?;
-        let printed = String::from_utf8_lossy(&printed);
-        let excused =
-            if may_excuse && !status.success() { skips.excuse(&printed, &folder)? } else { None };
-        write!(io::stdout().lock(), "Tests of {name}\n{}", excused.as_deref().unwrap_or(&printed))?;
-        Ok((!status.success() && excused.is_none()).then_some(status))
-    };
-    let failure = run().map_err(|error| format!("{name} cannot be run: {error}"))?;
-    failure.map_or(Ok(()), |status| Err(format!("{name}: {status}")))
-}
-
-fn cargo() -> Command {
-    let mut cargo = Command::new(env!("CARGO"));
-    // Incremental data for all test programs takes gigabytes, and slows down the first build.
-    set_default(&mut cargo, "CARGO_INCREMENTAL", "0");
-    cargo
-}
-
-/// Sets a variable for a command, unless the caller has set it.
-fn set_default(command: &mut Command, variable: &str, value: &str) {
-    if env::var_os(variable).is_none() {
-        command.env(variable, value);
+    /// Returns the title, the seconds and the result of each step that the request selects.
+    fn run_suite(&self, suite: &Suite) -> Vec<(String, u64, Result<(), String>)> {
+        let (mut results, mut has_tools) = (Vec::new(), false);
+        for step in suite.steps {
+            let start = Instant::now();
+            let is_selected = step.is_selected(&self.test_arguments);
+            if is_selected == Ok(false) {
+                continue;
+            }
+            println!("\n==== {}: {} ====", suite.name, step.title());
+            if !has_tools && let Err(why) = install(suite.tools) {
+                return vec![("installing tools".to_owned(), start.elapsed().as_secs(), Err(why))];
+            }
+            has_tools = true;
+            let result = is_selected.and_then(|_| match step {
+                Step::Tests(tests) => tests.run(suite.tools, &self.test_arguments),
+                Step::Check(_, check) => check(),
+            });
+            results.push((step.title(), start.elapsed().as_secs(), result));
+        }
+        results
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::for_programs;
+    use super::{ALL_PARTS, Request, SEARCHED, SUITES};
+
+    fn parse(line: &str) -> Request<'_> {
+        Request::parse(&Vec::from_iter(line.split_whitespace())).expect(line)
+    }
 
     #[test]
-    fn programs_get_names_and_their_own_arguments() {
-        let passed = |line: &str| {
-            let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            let words: Vec<&String> = words.iter().collect();
-            Some(for_programs(&words)?.into_iter().cloned().collect::<Vec<_>>().join(" "))
-        };
-        assert_eq!(passed(""), Some(String::new()));
-        assert_eq!(passed("lease --no-fail-fast -- --exact"), Some("lease --exact".to_owned()));
-        assert_eq!(passed("lease --lib"), None);
+    fn words_select_suites_and_tests() {
+        assert_eq!(parse("").suites, ["default"]);
+        assert_eq!(parse("all").suites.len(), SUITES.len());
+        assert_eq!(parse("--all-parts").suites, ALL_PARTS);
+        assert_eq!(parse("lease").suites, SEARCHED);
+        let request = parse("blackbox lease --no-fail-fast -- --skip chaos");
+        assert_eq!(request.suites, ["blackbox"]);
+        assert_eq!(request.test_arguments, ["lease", "--skip", "chaos"]);
+        assert!(ALL_PARTS.iter().chain(&SEARCHED).all(|name| parse(name).suites == [*name]));
+    }
+
+    #[test]
+    fn cargo_gets_its_flags_unless_a_suite_is_named() {
+        assert!(parse("lease --lib").has_cargo_flags);
+        assert!(parse("--test blackbox --release").has_cargo_flags);
+        assert!(Request::parse(&["blackbox", "--nocapture"]).is_err());
     }
 }

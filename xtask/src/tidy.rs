@@ -6,6 +6,7 @@
 mod circles;
 mod complaint;
 mod crate_roots;
+mod default_members;
 mod layers;
 mod lexemes;
 mod manifests;
@@ -14,6 +15,7 @@ mod profiles;
 mod purity;
 mod sizes;
 mod source;
+mod suites;
 mod unsafety;
 mod vague;
 mod words;
@@ -27,17 +29,19 @@ use workspace::Workspace;
 use crate::build::usage;
 
 pub(crate) const DOES: &str =
-    "check layers, circles, purity, sizes, words, manifests, unsafe code; or list: circles";
+    "check layers, circles, purity, sizes, words, manifests, suites, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 11] = [
+const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 13] = [
     circles::check,
     crate_roots::check,
+    default_members::check,
     layers::check,
     manifests::check,
     policies::check,
     profiles::check,
     purity::check,
     sizes::check,
+    suites::check,
     unsafety::check,
     vague::check,
     words::check,

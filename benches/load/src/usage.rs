@@ -222,7 +222,6 @@ fn word(text: &str, position: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use integration::{Missing, skip};
 
     use super::{
         MachineTime, Usage, bytes_below, cpu_ticks, cpu_with_children, disk_written, engine_bytes,
@@ -312,7 +311,7 @@ mod tests {
         // The usual temporary folder can be in memory, which has no statistics.
         let dir = tempfile::TempDir::new_in("/var/tmp").expect("a temporary folder");
         let written = || disk_written(dir.path()).expect("the folder exists");
-        let Some(before) = written() else { return skip(Missing::DiskStatistics) };
+        let before = written().expect("/var/tmp must be on a disk, such as a container's volume");
         std::fs::write(dir.path().join("a"), vec![7; 1 << 20]).expect("a file");
         assert!(written().is_some_and(|after| after >= before + (1 << 20)));
     }

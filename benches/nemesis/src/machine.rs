@@ -56,7 +56,7 @@ impl Machine {
             is_enabled: false,
             may_exit: false,
             process: None,
-            disk: Disk::temporary().expect("FUSE is available"),
+            disk: Disk::temporary(),
             name,
             place,
         }

@@ -40,7 +40,7 @@ use crate::timeline::Timeline;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask nemesis")]
 struct Options {
-    /// The seeds, separated by commas; new ones by default
+    /// The seeds, separated by commas; by default, new ones whose components the server has
     #[arg(long, value_delimiter = ',')]
     seeds: Vec<u64>,
     /// The number of new seeds
@@ -109,7 +109,10 @@ fn main() -> io::Result<ExitCode> {
         run::play(Cluster::new(setup, seed, pace, &source), rounds.take(options.rounds), pace);
     }
     if options.seeds.is_empty() {
-        options.seeds = (0..options.runs).map(|_| fastrand::u32(..).into()).collect();
+        let server = Server::at(source.join("etcdd"));
+        let seeds = iter::repeat_with(|| fastrand::u32(..).into());
+        let playable = seeds.filter(|seed| server.has_parts(options.draw(*seed).0.parts));
+        options.seeds = playable.take(options.runs).collect();
     }
     if options.plan {
         for &seed in &options.seeds {
@@ -122,18 +125,17 @@ fn main() -> io::Result<ExitCode> {
     let can_open = |device| File::options().write(true).open(device).is_ok();
     let can_isolate = isolated().arg("true").output().is_ok_and(|ended| ended.status.success());
     if !(can_isolate && can_open("/dev/fuse") && can_open("/dev/net/tun")) {
-        println!("skipped all seeds: they need root, unshare, ip, /dev/fuse and /dev/net/tun");
-        return Ok(ExitCode::SUCCESS);
+        eprintln!("the nemesis needs root, unshare, ip, /dev/fuse and /dev/net/tun");
+        return Ok(ExitCode::FAILURE);
     }
     let programs = TempDir::with_prefix("etcdd-programs-")?;
     fs::copy(this, programs.path().join("etcdd-nemesis"))?;
     for name in ["etcdd", "etcdctl", "etcdutl"] {
         fs::copy(source.join(name), programs.path().join(name))?;
     }
-    if options.seeds.iter().any(|seed| options.draw(*seed).0.kind == Kind::BesideRelease)
-        && let Some(release) = Server::of_release(Release::V0_1_2)
-    {
-        fs::copy(release.path, programs.path().join("release"))?;
+    if options.seeds.iter().any(|seed| options.draw(*seed).0.kind == Kind::BesideRelease) {
+        // The newest release with a lower command level, so that `upgrade finish` has an effect.
+        fs::copy(Server::of_release(Release::V0_1_2).path, programs.path().join("release"))?;
     }
     Ok(Campaign { options, programs, totals: Mutex::default() }.run())
 }
@@ -161,12 +163,10 @@ impl Campaign {
     }
 
     fn try_seed(&self, seed: u64) {
-        let (setup, programs) = (self.options.draw(seed).0, self.programs.path());
-        if !Server::at(programs.join("etcdd")).has_parts(setup.parts) {
-            return println!("seed {seed}: skipped, because the server lacks {:?}", setup.parts);
-        }
-        if setup.kind == Kind::BesideRelease && !programs.join("release").exists() {
-            return println!("seed {seed}: skipped, because ETCDD_RELEASES is empty");
+        let parts = self.options.draw(seed).0.parts;
+        if !Server::at(self.programs.path().join("etcdd")).has_parts(parts) {
+            self.totals.lock().failures += 1;
+            return println!("seed {seed}: FAILED, because the server lacks {parts:?}");
         }
         if self.options.server != Servers::Both {
             return drop(self.play(seed, self.options.server));

@@ -5,7 +5,6 @@
 //! - [`postgres`] starts servers of PostgreSQL, their standbys, and PgBouncer.
 //! - [`eventually`], [`within`] and [`soon`] wait for a condition or an event.
 //! - [`installed`] finds genuine etcd and other programs, and [`help`] reads their commands.
-//! - [`skip()`] reports a test that this machine cannot run.
 //!
 //! This crate depends on no other crate of the workspace, so that every crate can use it in its
 //! tests. The crate `integration` builds clusters and gRPC clients on it.
@@ -14,7 +13,6 @@ pub mod help;
 mod member;
 pub mod postgres;
 mod process;
-mod skip;
 mod tools;
 mod wait;
 
@@ -23,6 +21,5 @@ pub use member::{
     own_host,
 };
 pub use process::{Process, output, succeed};
-pub use skip::{Missing, skip};
-pub use tools::{UNAVAILABLE, installed, tools_folder};
+pub use tools::{SUITE_TOOLS, installed, require_root, tools_folder};
 pub use wait::{PATIENCE, eventually, soon, until, within};

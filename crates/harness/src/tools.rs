@@ -1,11 +1,11 @@
-//! The programs that `integration/setup` installs.
+//! What a test needs from the machine: the tools that `integration/setup` installs, and root.
 
-use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::env;
+use std::path::PathBuf;
 
-/// The beginning of the panic of a test that needs a program which this machine cannot have. The
-/// reason follows. `cargo xtask test` counts such a test as skipped.
-pub const UNAVAILABLE: &str = "a program is unavailable: ";
+/// The environment variable in which a suite lists the tools that it has installed. A test may use
+/// no others, so that an incomplete list also fails on a machine that has all tools.
+pub const SUITE_TOOLS: &str = "ETCDD_SUITE_TOOLS";
 
 /// The folder into which `integration/setup` installs: `ETCDD_TOOLS`, or one in the user's cache.
 pub fn tools_folder() -> PathBuf {
@@ -17,15 +17,20 @@ pub fn tools_folder() -> PathBuf {
 ///
 /// # Panics
 ///
-/// If it is not installed; with [`UNAVAILABLE`] if `integration/setup` has recorded a reason.
+/// If the tool is not installed, or the running suite does not list it.
 pub fn installed(relative: &str) -> PathBuf {
-    let records = tools_folder().join("unavailable");
-    let mut records = Path::new(relative).ancestors().map(|name| records.join(name));
-    if let Some(record) = records.find(|record| record.is_file()) {
-        let reason = fs::read_to_string(record).expect("the reason is text");
-        panic!("{UNAVAILABLE}{reason}");
+    let tool = relative.trim_start_matches("bin/").split('/').next().unwrap_or(relative);
+    if let Ok(listed) = env::var(SUITE_TOOLS) {
+        let is_listed = listed.split(' ').any(|name| name == tool);
+        assert!(is_listed, "this suite does not install {tool}: see xtask/src/test/suites.rs");
     }
     let path = tools_folder().join(relative);
-    assert!(path.exists(), "{} is missing: run integration/setup", path.display());
+    assert!(path.exists(), "{} is missing: run `integration/setup {tool}`", path.display());
     path
+}
+
+/// Fails the calling test unless it runs as root.
+#[track_caller]
+pub fn require_root() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
 }

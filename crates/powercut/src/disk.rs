@@ -41,18 +41,13 @@ impl Disk {
         })
     }
 
-    /// Mounts a disk at a temporary directory. Returns `None` if this machine does not allow that.
+    /// Mounts a disk at a temporary directory. Panics if this machine does not allow that.
     #[must_use]
-    pub fn temporary() -> Option<Self> {
+    pub fn temporary() -> Self {
         let folder = TempDir::with_prefix("etcdd-powercut-").expect("a folder can be created");
-        match Self::mount(folder.path()) {
-            Ok(mut disk) => {
-                disk.folder = Some(folder);
-                Some(disk)
-            }
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => None,
-            Err(error) => panic!("mounting {}: {error}", folder.path().display()),
-        }
+        let mut disk = Self::mount(folder.path()).expect("power cuts need root and /dev/fuse");
+        disk.folder = Some(folder);
+        disk
     }
 
     /// The mount point.

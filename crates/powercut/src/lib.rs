@@ -2,7 +2,7 @@
 //! and fill. It is in memory, and programs use it through FUSE.
 //!
 //! ```text
-//!   let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+//!   let disk = Disk::temporary();
 //!
 //!   one cut:     disk.cut_power(seed);  kill the program;  disk.power_on();  start it again
 //!

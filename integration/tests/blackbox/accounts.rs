@@ -6,8 +6,7 @@ use std::process::Command;
 use std::thread;
 
 use integration::{
-    Cluster, Etcdctl, Missing, PATIENCE, Server, Tools, User, eventually, repeat_if_spoiled,
-    run_script, skip,
+    Cluster, Etcdctl, PATIENCE, Server, Tools, User, eventually, repeat_if_spoiled, run_script,
 };
 use rustix::process::Signal;
 use serde_json::{Map, Value};
@@ -125,11 +124,8 @@ fn python_gets_the_same_answers() {
 
 #[test]
 fn java_gets_the_same_answers() {
-    if Tools::installed().java_client().is_none() {
-        return skip(Missing::Jetcd);
-    }
     compare("jetcd 0.8", |cluster| {
-        let mut client = Tools::installed().java_client().expect("ETCDD_JETCD is set");
+        let mut client = Tools::installed().java_client();
         run_script(cluster, client.arg("accounts"))
     });
 }

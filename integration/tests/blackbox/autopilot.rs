@@ -3,6 +3,7 @@
 mod backups;
 mod machines;
 mod members;
+mod released;
 
 use std::fs;
 use std::path::Path;
@@ -40,7 +41,7 @@ fn piloted(members: usize, flags: &[&str]) -> Cluster {
 
 /// Waits until exactly these members vote or are replicas, and the autopilot has nothing to do.
 #[track_caller]
-fn wait_for_roles(etcdctl: &Etcdctl, voters: &str, replicas: &str) {
+pub(crate) fn wait_for_roles(etcdctl: &Etcdctl, voters: &str, replicas: &str) {
     eventually(PATIENCE, &format!("voters {voters} and replicas {replicas}"), || {
         let text = etcdctl.attempt(&["autopilot", "status", "-w=json"])?;
         let status: Value = serde_json::from_str(&text).expect("it is JSON");

@@ -9,12 +9,12 @@ use std::env;
 use std::str::FromStr;
 
 use fastrand::Rng;
-use integration::{Cluster, Load, Missing, Server, skip};
+use integration::{Cluster, Load};
 
-/// The number of rounds if `ETCDD_ROUNDS` is not set. It is small enough for every CI run.
+/// The number of rounds if `ETCDD_ROUNDS` is not set.
 const ROUNDS: usize = 10;
 
-/// The number of rounds for RocksDB, which CI's seeds of the nemesis do not use.
+/// The number of rounds for RocksDB, which the nemesis seeds of the suites do not use.
 const ROUNDS_OF_ROCKSDB: usize = 3;
 
 /// With a low snapshot count, snapshots are taken and the log is trimmed all the time. So kills
@@ -26,9 +26,6 @@ fn five_members_survive_rounds_of_kill_9_with_snapshots() {
 
 #[test]
 fn members_that_keep_all_in_rocksdb_survive_kill_9() {
-    if !Server::under_test().has_parts(&["--backend=rocksdb"]) {
-        return skip(Missing::Rocksdb);
-    }
     let flags = ["--raft-log=rocksdb", "--backend=rocksdb", "--snapshot-count=200"];
     try_rounds(3, &flags, ROUNDS_OF_ROCKSDB);
 }

@@ -6,12 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::{
-    Client, Cluster, Consistency, Failure, Load, Missing, PATIENCE, Server, eventually, skip,
-    succeed,
+    Client, Cluster, Consistency, Failure, Load, PATIENCE, Server, eventually, succeed,
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
-use rustix::process::geteuid;
 use tempfile::TempDir;
 
 /// The size of the disk. The first files of the raft log fit, with a little space left.
@@ -22,9 +20,7 @@ const RESOURCE_EXHAUSTED: i64 = 8;
 
 #[test]
 fn one_member_with_a_full_disk() {
-    if !geteuid().is_root() {
-        return skip(Missing::Root);
-    }
+    harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     cluster.members[0].data_dir = disk.data_dir();
@@ -60,9 +56,7 @@ fn one_member_with_a_full_disk() {
 
 #[test]
 fn three_members_whose_disks_fill_up() {
-    if !geteuid().is_root() {
-        return skip(Missing::Root);
-    }
+    harness::require_root();
     let disks = [Disk::new(), Disk::new(), Disk::new()];
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     for (member, disk) in cluster.members.iter_mut().zip(&disks) {

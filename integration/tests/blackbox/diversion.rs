@@ -5,13 +5,11 @@ use std::path::PathBuf;
 
 use futures_util::stream;
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Member, Missing, PATIENCE, Relay, Server, eventually,
-    skip,
+    Cluster, Consistency, Etcdctl, Joining, Member, PATIENCE, Relay, Server, eventually,
 };
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use rustix::process::geteuid;
 use tokio::runtime::Runtime;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request};
@@ -100,9 +98,7 @@ fn watchers_leave_a_member_whose_disk_stalls() {
 
 #[test]
 fn clients_leave_a_member_whose_disk_is_full() {
-    if !geteuid().is_root() {
-        return skip(Missing::Root);
-    }
+    harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[0].data_dir = disk.path().join("data");

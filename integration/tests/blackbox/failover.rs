@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use integration::{
-    Client, Cluster, Missing, PATIENCE, PinnedLoad, Relay, Release, Server, Tools, eventually,
-    free_address, repeat_if_spoiled, skip,
+    Client, Cluster, PATIENCE, PinnedLoad, Relay, Release, Server, Tools, eventually, free_address,
+    repeat_if_spoiled,
 };
 
 use crate::chaos::variable;
@@ -42,7 +42,7 @@ fn a_kill_of_the_leader_over_quic_causes_no_error_at_other_members() {
 
 #[test]
 fn a_failover_beside_release_0_1_1_applies_nothing_twice() {
-    let Some(former) = Server::of_release(Release::V0_1_1) else { return skip(Missing::Release) };
+    let former = Server::of_release(Release::V0_1_1);
     repeat_if_spoiled(|| fail_over_in_mixed(Cluster::start_of(&former, MEMBERS, &[])));
 }
 

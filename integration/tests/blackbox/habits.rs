@@ -7,9 +7,7 @@ use std::process::Command;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use integration::{
-    Client, Cluster, Consistency, Missing, PATIENCE, Relay, Server, eventually, skip, succeed,
-};
+use integration::{Client, Cluster, Consistency, PATIENCE, Relay, Server, eventually, succeed};
 use prost::Message;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
 use serde_json::Value;
@@ -142,9 +140,7 @@ fn backups_are_kept_for_days_and_read_in_their_folder() {
 
 #[test]
 fn files_keep_their_owner_if_root_runs_a_tool() {
-    if !rustix::process::geteuid().is_root() {
-        return skip(Missing::Root);
-    }
+    harness::require_root();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     let (root, wal) = (cluster.members[0].data_dir.clone(), cluster.path().join("wal"));
     cluster.members[0].add_flag(format!("--wal-dir={}", wal.display()));

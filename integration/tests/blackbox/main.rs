@@ -25,6 +25,7 @@ mod etcdctl;
 mod exchange;
 mod failover;
 mod figures;
+mod fixtures;
 mod flags;
 mod floods;
 mod frames;

@@ -7,8 +7,7 @@ mod row;
 use std::process::Command;
 
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Member, Missing, PATIENCE, Release, Server, Tools,
-    eventually, skip,
+    Cluster, Consistency, Etcdctl, Joining, Member, PATIENCE, Release, Server, Tools, eventually,
 };
 use ureq::Agent;
 
@@ -78,7 +77,7 @@ fn an_open_cluster_refuses_what_etcd_cannot_apply() {
 
 #[test]
 fn release_0_1_1_is_kept_out_of_an_open_cluster() {
-    let Some(former) = Server::of_release(Release::V0_1_1) else { return skip(Missing::Release) };
+    let former = Server::of_release(Release::V0_1_1);
     let (mut cluster, _) = start_etcd("3.6", 3, &[]);
     cluster.members[1].restart_as(Server::under_test());
     cluster.terminate(2);

@@ -7,15 +7,14 @@ mod tools;
 
 use std::path::Path;
 
-use integration::{Missing, Server, skip};
-use powercut::{Disk, is_long_run};
+use powercut::Disk;
 
 use self::site::Outcome;
 
 type Scenario = fn(&Disk) -> Outcome;
 
 fn survives(scenario: impl FnOnce(&Disk) -> Outcome) {
-    let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+    let disk = Disk::temporary();
     println!("{} power cuts", scenario(&disk).unwrap_or_else(|failure| panic!("{failure}")));
 }
 
@@ -30,14 +29,12 @@ fn a_first_start_with_other_flags_keeps_its_writes() {
         let wal_dir = format!("--wal-dir={}", disk.path().join("logs/of/m0").display());
         members::first_start_with(disk, &[&wal_dir])
     });
-    if is_long_run() {
-        survives(|disk| members::first_start_with(disk, &["--backend=redb"]));
-        let rocksdb = ["--raft-log=rocksdb", "--backend=rocksdb"];
-        if !Server::under_test().has_parts(&rocksdb) {
-            return skip(Missing::Rocksdb);
-        }
-        survives(|disk| members::first_start_with(disk, &rocksdb));
-    }
+}
+
+#[test]
+fn a_first_start_with_optional_engines_keeps_its_writes() {
+    survives(|disk| members::first_start_with(disk, &["--backend=redb"]));
+    survives(|disk| members::first_start_with(disk, &["--raft-log=rocksdb", "--backend=rocksdb"]));
 }
 
 #[test]
@@ -102,7 +99,7 @@ fn each_removed_sync_is_found() {
         ("a backup's files", |path| has_extension(path, "part"), tools::back_up),
     ];
     for (name, paths, scenario) in removals {
-        let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+        let disk = Disk::temporary();
         disk.ignore_syncs(paths);
         println!("without the syncs of {name}: {}", scenario(&disk).expect_err(name));
     }

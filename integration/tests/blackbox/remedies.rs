@@ -6,8 +6,7 @@ use std::process::Output;
 use harness::output;
 use integration::postgres::Postgres;
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Member, Missing, PATIENCE, Server, Tools, eventually,
-    skip,
+    Cluster, Consistency, Etcdctl, Joining, Member, PATIENCE, Server, Tools, eventually,
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use serde_json::Value;
@@ -106,9 +105,7 @@ fn authentication_of_etcd_3_4_is_disabled_with_the_operator_s_login() {
 
 #[test]
 fn the_check_foresees_that_a_small_volume_is_too_full() {
-    if !rustix::process::geteuid().is_root() {
-        return skip(Missing::Root);
-    }
+    harness::require_root();
     let disk = Disk::of_size("600m");
     let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd("3.6")), 1, &[]);
     cluster.members[0].data_dir = disk.path().join("data");
@@ -207,7 +204,7 @@ fn the_way_back_to_etcd_follows_from_its_refusals() {
 }
 
 #[test]
-fn a_journal_s_member_loads_its_state_again_after_its_directory_is_removed() {
+fn a_journal_member_loads_its_state_into_redb_after_its_directory_is_removed() {
     let database = Postgres::start();
     let mut cluster = Cluster::start_journaled(&database.url(), 1, &[]);
     let member = &mut cluster.members[0];

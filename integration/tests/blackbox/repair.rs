@@ -6,8 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Load, Member, Missing, PATIENCE, Release, Server,
-    eventually, repeat_if_spoiled, skip, succeed,
+    Cluster, Consistency, Etcdctl, Joining, Load, Member, PATIENCE, Release, Server, eventually,
+    repeat_if_spoiled, succeed,
 };
 
 pub(crate) const CHECK: &str = "--corrupt-check-time=300ms";
@@ -280,38 +280,43 @@ fn damaged_files_are_replaced_while_running_and_at_a_start() {
 
 #[test]
 fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
-    // With QUIC, the peers would need five seconds to notice each kill.
-    for (transport, kills) in
-        [("--peer-transport=grpc", &STEPS[1..]), ("--peer-transport=quic", &[])]
-    {
-        let mut cluster = Cluster::start_with(3, &["--auto-repair", transport]);
-        let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 1);
-        load.wait_for_more(20);
-        let engine = cluster.members[0].data_dir.join("member/lsm");
-        cluster.terminate(0);
-        cluster.terminate(2);
-        fs::remove_dir_all(&engine).expect("it exists");
+    replace_a_lost_engine("--peer-transport=grpc", &STEPS[1..]);
+}
+
+/// This test has no kills, because QUIC peers would need five seconds to notice each.
+#[test]
+fn a_lost_engine_is_replaced_once_there_is_a_majority_over_quic() {
+    replace_a_lost_engine("--peer-transport=quic", &[]);
+}
+
+fn replace_a_lost_engine(transport: &str, kills: &[&str]) {
+    let mut cluster = Cluster::start_with(3, &["--auto-repair", transport]);
+    let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 1);
+    load.wait_for_more(20);
+    let engine = cluster.members[0].data_dir.join("member/lsm");
+    cluster.terminate(0);
+    cluster.terminate(2);
+    fs::remove_dir_all(&engine).expect("it exists");
+    cluster.members[0].spawn();
+    cluster.members[0].wait_for_log(&["no majority"]);
+    assert!(!engine.exists());
+    cluster.members[2].spawn();
+    for step in kills {
+        cluster.members[0].wait_for_log(&[step]);
+        cluster.members[0].kill();
+        let is_replaced = engine.exists();
         cluster.members[0].spawn();
-        cluster.members[0].wait_for_log(&["no majority"]);
-        assert!(!engine.exists());
-        cluster.members[2].spawn();
-        for step in kills {
-            cluster.members[0].wait_for_log(&[step]);
-            cluster.members[0].kill();
-            let is_replaced = engine.exists();
-            cluster.members[0].spawn();
-            if is_replaced {
-                break;
-            }
+        if is_replaced {
+            break;
         }
-        cluster.members[0].wait_until_ready();
-        check_intact(&mut cluster, load);
     }
+    cluster.members[0].wait_until_ready();
+    check_intact(&mut cluster, load);
 }
 
 #[test]
 fn older_members_are_named_as_the_reason() {
-    let Some(former) = Server::of_release(Release::V0_1_0) else { return skip(Missing::Release) };
+    let former = Server::of_release(Release::V0_1_0);
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[2].replace_program(&former);
     cluster.start_all();
@@ -325,7 +330,7 @@ fn older_members_are_named_as_the_reason() {
 
 #[test]
 fn voters_of_release_0_1_1_send_a_copy() {
-    let Some(former) = Server::of_release(Release::V0_1_1) else { return skip(Missing::Release) };
+    let former = Server::of_release(Release::V0_1_1);
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[1..].iter_mut().for_each(|member| member.replace_program(&former));
     cluster.start_all();

@@ -61,23 +61,30 @@ fn a_replica_is_not_promoted_and_members_with_other_limits_of_learners_agree() {
 
 #[test]
 fn reads_at_a_replica_are_linearizable() {
-    for consensus in ["--consensus=raft", "--consensus=raftrs"] {
-        // The leader stays in office for a while after it has lost its quorum.
-        let mut cluster = Cluster::start_with(3, &[AT_ONCE, consensus, "--election-timeout=5000"]);
-        let replica = add_replica(&mut cluster);
-        let leader = cluster.leader();
-        check_reads(&cluster, leader, replica);
+    read_with_and_without_a_quorum("--consensus=raft");
+}
 
-        let url = cluster.members[replica].client_url.clone();
-        for follower in (0..3).filter(|position| *position != leader) {
-            cluster.members[follower].kill();
-        }
-        let mut impatient = Client::with_timeout(vec![url], Duration::from_secs(1));
-        let read = impatient.get("k", Consistency::Linearizable);
-        assert!(read.is_err(), "{consensus}: a leader and a learner are no quorum: {read:?}");
-        let stale = cluster.members[replica].client().get("k", Consistency::Serializable);
-        assert!(matches!(stale, Ok(Some(_))), "{stale:?}");
+#[test]
+fn reads_at_a_replica_are_linearizable_with_raftrs() {
+    read_with_and_without_a_quorum("--consensus=raftrs");
+}
+
+fn read_with_and_without_a_quorum(consensus: &str) {
+    // The leader stays in office for a while after it has lost its quorum.
+    let mut cluster = Cluster::start_with(3, &[AT_ONCE, consensus, "--election-timeout=5000"]);
+    let replica = add_replica(&mut cluster);
+    let leader = cluster.leader();
+    check_reads(&cluster, leader, replica);
+
+    let url = cluster.members[replica].client_url.clone();
+    for follower in (0..3).filter(|position| *position != leader) {
+        cluster.members[follower].kill();
     }
+    let mut impatient = Client::with_timeout(vec![url], Duration::from_secs(1));
+    let read = impatient.get("k", Consistency::Linearizable);
+    assert!(read.is_err(), "{consensus}: a leader and a learner are no quorum: {read:?}");
+    let stale = cluster.members[replica].client().get("k", Consistency::Serializable);
+    assert!(matches!(stale, Ok(Some(_))), "{stale:?}");
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use integration::{
-    Cluster, Etcdctl, Failure, Joining, Load, Missing, PATIENCE, Release, Server, Tools, User,
-    eventually, skip, succeed,
+    Cluster, Etcdctl, Failure, Joining, Load, PATIENCE, Release, Server, Tools, User, eventually,
+    succeed,
 };
 use serde_json::{Value, json};
 
@@ -229,7 +229,7 @@ fn mistakes_and_servers_without_limits_have_clear_errors() {
 /// Release 0.1.2 makes and answers these calls as actions of `Downgrade`.
 #[test]
 fn limits_and_migrations_work_with_the_client_and_the_server_of_the_last_release() {
-    let Some(former) = Server::of_release(Release::V0_1_2) else { return skip(Missing::Release) };
+    let former = Server::of_release(Release::V0_1_2);
     for (server, client) in [(&former, Server::under_test()), (Server::under_test(), &former)] {
         let cluster = Cluster::start_of(server, 1, &[]);
         let run = |line: &str, expected: &str| {

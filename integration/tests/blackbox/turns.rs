@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::thread;
 
-use integration::{Cluster, Consistency, Etcdctl, Missing, PATIENCE, Process, Server, Tools, skip};
+use integration::{Cluster, Consistency, Etcdctl, PATIENCE, Process, Server, Tools};
 
 use crate::accounts;
 
@@ -34,20 +34,17 @@ fn programs_take_turns() {
         ctl.run(&command.split(' ').collect::<Vec<_>>());
     }
     let tools = Tools::installed();
-    if tools.java_client().is_none() {
-        skip(Missing::Jetcd);
-    }
     let programs = [
-        Some(("go", Command::new(tools.client("client-go")))),
-        Some(("rust", Command::new(tools.client("client-rust")))),
-        tools.java_client().map(|command| ("java", command)),
+        ("go", Command::new(tools.client("client-go"))),
+        ("rust", Command::new(tools.client("client-rust"))),
+        ("java", tools.java_client()),
     ];
     let start = |(name, mut command): (&str, Command)| {
         command.env("ENDPOINTS", cluster.endpoints().join(","));
         command.args(["turns", "shared/lock", name, &TURNS.to_string()]);
         Process::spawn(&mut command, None)
     };
-    let programs: Vec<Process> = programs.into_iter().flatten().map(start).collect();
+    let programs: Vec<Process> = programs.into_iter().map(start).collect();
     let commands = ["3.5.1", "3.7"].map(|version| {
         let ctl = cluster.etcdctl(version);
         thread::spawn(move || take_turns(&ctl, version))

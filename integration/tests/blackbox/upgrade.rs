@@ -1,6 +1,6 @@
 //! Upgrades the members of a cluster one after the other, and takes that back, while clients write.
 
-use integration::{Cluster, Load, Missing, PATIENCE, Release, Server, eventually, skip};
+use integration::{Cluster, Load, PATIENCE, Release, Server, eventually};
 
 use crate::doctor::Report;
 use crate::exchange::has_placeholder;
@@ -23,8 +23,36 @@ fn a_cluster_of_release_0_1_2_is_upgraded_under_load() {
     upgrade(Release::V0_1_2);
 }
 
+/// Both releases have the same command level, so there is nothing to finish.
+#[test]
+fn a_cluster_of_release_0_1_3_is_upgraded_under_load() {
+    let (former, present) = (Server::of_release(Release::V0_1_3), Server::under_test());
+    let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
+    let load = Load::start("load", cluster.endpoints(), 4);
+    load.wait_for_more(WRITES);
+    let killed = cluster.kill_leader();
+    cluster.members[killed].replace_program(present);
+    cluster.members[killed].start();
+    roll_through([present, &former, present], &mut cluster, &load);
+    let status = cluster.own_etcdctl().run(&["upgrade", "status"]);
+    assert!(status.contains("next: nothing"), "{status}");
+    cluster.check_only_writes(&load.finish());
+}
+
+/// Restarts all members with each of these servers in turn. Each member leads before its restart.
+fn roll_through<const N: usize>(servers: [&Server; N], cluster: &mut Cluster, load: &Load) {
+    for server in servers {
+        for position in 0..3 {
+            cluster.make_leader(position);
+            load.wait_for_more(WRITES);
+            cluster.members[position].restart_as(server);
+            cluster.check_same_data_so_far();
+        }
+    }
+}
+
 fn upgrade(release: Release) {
-    let Some(former) = Server::of_release(release) else { return skip(Missing::Release) };
+    let former = Server::of_release(release);
     let present = Server::under_test();
     // With a low snapshot count the log is often trimmed, so members also exchange snapshots.
     let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
@@ -58,15 +86,7 @@ fn upgrade(release: Release) {
     if release != Release::V0_1_2 {
         etcdctl.wait_for_refusal(&["quota", "set", "a", "--keys=1"], "etcdctl upgrade finish");
     }
-    // The whole cluster goes back, and forward again. Each member leads in between.
-    for server in [&former, present] {
-        for position in 0..3 {
-            cluster.make_leader(position);
-            load.wait_for_more(WRITES);
-            cluster.members[position].restart_as(server);
-            cluster.check_same_data_so_far();
-        }
-    }
+    roll_through([&former, present], &mut cluster, &load);
     Report::wait_for(&etcdctl, &[], &["upgrade-unfinished"]).follow("upgrade-unfinished", "finish");
     for member in &mut cluster.members {
         let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
@@ -88,7 +108,7 @@ fn upgrade(release: Release) {
 /// Release 0.1.2 has another hash at a revision that deletes all keys and puts one again.
 #[test]
 fn the_corrected_hash_raises_no_alarm_and_continues_backups() {
-    let Some(former) = Server::of_release(Release::V0_1_2) else { return skip(Missing::Release) };
+    let former = Server::of_release(Release::V0_1_2);
     let mut cluster = Cluster::start_of(&former, 2, &["--corrupt-check-time=100ms"]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     crate::beside::delete_all_and_put_one(&etcdctl);

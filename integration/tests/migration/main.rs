@@ -1,6 +1,6 @@
 //! Clusters move from each version of etcd to etcdd and back, member by member and under load.
 //!
-//! `cargo xtask integration migration` runs these tests with optimized programs. The black-box
+//! `cargo xtask test migration` runs these tests with optimized programs. The black-box
 //! tests include the row for 3.6.
 
 mod kine;

@@ -5,7 +5,7 @@ use std::path::{self, Path, PathBuf};
 use std::process::Command;
 
 use super::programs::{Architecture, GLIBC_MIN, PROGRAMS, Programs};
-use crate::build::{failed, finish, metadata, output, rustc, target};
+use crate::build::{failed, finish, git, metadata, output, rustc, target};
 
 /// The version of etcdd, which all packages of the workspace have.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -80,7 +80,8 @@ impl Options {
             format!("--config=profile.{}.package.{package}.strip=\"none\"", self.profile)
         }));
         if env::var_os("ETCDD_COMMIT").is_none() {
-            build.env("ETCDD_COMMIT", commit()?);
+            let commit = git(&["describe", "--always", "--abbrev=9", "--dirty", "--exclude=*"])?;
+            build.envs(commit.map(|commit| ("ETCDD_COMMIT", commit)));
         }
         finish(build.args(["--locked", "--profile", &self.profile]).args(self.selection()?))?;
         folder.push(if self.profile == "dev" { "debug" } else { &self.profile });
@@ -112,12 +113,6 @@ impl Options {
         }
         Ok(arguments)
     }
-}
-
-/// The commit, with `-dirty` if files have changed since.
-fn commit() -> Result<String, String> {
-    let arguments = ["describe", "--always", "--abbrev=9", "--dirty", "--exclude=*"];
-    Ok(output(Command::new("git").args(arguments))?.trim().to_owned())
 }
 
 /// The command that builds with Zig's C compiler, which links against any version of glibc.

@@ -609,21 +609,12 @@ const LAYERS: &[Layer] = &[
             "crates/transport/links",
             "crates/transport/quic",
         ],
-        &[],
+        &["crates/server/server"],
     ),
     layer(
         "crates/server/server",
         &["crates/etcd/proto", "crates/server/profile", "crates/server/member"],
-        &[
-            "crates/api/contract",
-            "crates/backend/contract",
-            "crates/client/client",
-            "crates/core/state",
-            "crates/etcd/tls",
-            "crates/journal/contract",
-            "crates/server/host",
-            "crates/transport/contract",
-        ],
+        &["crates/client/client"],
     ),
     layer(
         "crates/server/forwarder",
@@ -670,7 +661,7 @@ const LAYERS: &[Layer] = &[
             "crates/server/member",
             "crates/server/proxy",
         ],
-        &[],
+        &["crates/sim", "integration"],
     ),
     layer(
         "bins/etcdctl",
@@ -705,6 +696,7 @@ const LAYERS: &[Layer] = &[
         ],
         &[],
     ),
+    layer("packaging/cargo", &["bins/etcdctl", "bins/etcdd", "bins/etcdutl"], &[]),
     // Tests and benchmarks. They use the programs as clients do, or measure single crates.
     layer(
         "benches/parts",
@@ -719,7 +711,11 @@ const LAYERS: &[Layer] = &[
         &["crates/server/server"],
     ),
     // `tls` contains a certificate authority for tests.
-    layer("integration", &[HARNESS, "crates/etcd/proto"], &["crates/etcd/tls"]),
+    layer(
+        "integration",
+        &[HARNESS, "crates/etcd/proto"],
+        &["crates/client/objects", "crates/etcd/tls"],
+    ),
     layer("benches/nemesis", &[HARNESS, POWERCUT, "crates/etcd/tls", "integration"], &[]),
     // Its floor serves connections in the same way as a member.
     layer(

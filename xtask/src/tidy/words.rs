@@ -48,7 +48,7 @@ fn check_source(source: &Source) -> Vec<Complaint> {
     }
     let mut returns = EarlyReturns(Vec::new());
     returns.visit_file(&source.file);
-    let what = "a test that returns early passes unnoticed: write `return skip(…)`";
+    let what = "a test that returns early passes unnoticed: fail it, or move it to a suite";
     complaints.extend(returns.0.into_iter().map(|line| Complaint::at(source, line, what)));
     complaints
 }
@@ -70,7 +70,7 @@ fn check_sleeps(source: &Source) -> Vec<Complaint> {
     complaints
 }
 
-/// Collects the lines where a test function returns without `harness::skip`.
+/// Collects the lines where a test function returns.
 struct EarlyReturns(Vec<usize>);
 
 impl Visit<'_> for EarlyReturns {
@@ -89,12 +89,7 @@ impl Visit<'_> for EarlyReturns {
         match expression {
             // A `return` in these does not end the test.
             Expr::Async(_) | Expr::Closure(_) => {}
-            Expr::Return(_) => {
-                let text = expression.span().source_text().unwrap_or_default();
-                if !text.starts_with("return skip(") {
-                    self.0.push(expression.span().start().line);
-                }
-            }
+            Expr::Return(_) => self.0.push(expression.span().start().line),
             _ => visit::visit_expr(self, expression),
         }
     }
@@ -139,7 +134,7 @@ mod tests {
         let test = |body| lines("a.rs", &format!("#[test]\nfn a() {{\n{body}\n}}"));
         assert_eq!(test("let Some(b) = c else { return };"), ["3"]);
         assert_eq!(test("if b { return println!(\"c\"); }"), ["3"]);
-        assert_eq!(test("if b { return skip(c); } d(|| return, async { return });"), [""; 0]);
+        assert_eq!(test("d(|| return, async { return });"), [""; 0]);
         assert_eq!(test("assert!(b.elapsed() < c);"), ["3"]);
         assert_eq!(lines("a.rs", "fn a() { b.elapsed(); return }"), [""; 0]);
     }

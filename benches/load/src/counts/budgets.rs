@@ -29,7 +29,7 @@ const RUNS_MAX: usize = 12;
 /// a fifth of this time.
 const RUN_TIME_MAX: Duration = Duration::from_millis(1_500);
 
-/// The check leaves a budget after this number of slow or failed runs.
+/// The check fails after this number of slow or failed runs.
 const SPOILED_RUNS_MAX: usize = 4;
 
 /// The runs whose median is recorded.
@@ -73,8 +73,8 @@ impl Budgets {
                 let missing = || Broken(format!("{} lacks {name:?}", self.file.display()));
                 let budget = *budgets.get(&name).ok_or_else(missing)?;
                 let Some(count) = least_until(budget, || run(budget))? else {
-                    println!("{name}: NOT CHECKED, because this machine is too slow or too busy");
-                    continue;
+                    let why = "cannot be checked, because this machine is too slow or too busy";
+                    return Err(Broken(format!("{name} {why}")));
                 };
                 let verdict = if count <= budget { "within" } else { "EXCEEDS" };
                 println!("{name}: {count:.1}, {verdict} the budget of {budget}");

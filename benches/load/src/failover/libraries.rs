@@ -158,7 +158,7 @@ impl Scenario {
         let (link, mut disks) = (setup.fault.networks(setup.lane, MEMBERS)?, Vec::new());
         let mut cluster = setup.prepare(link.as_ref());
         for member in cluster.members.iter_mut().filter(|_| self == Self::Full) {
-            let disk = Disk::temporary().ok_or(Broken("a full disk needs FUSE".to_owned()))?;
+            let disk = Disk::temporary();
             member.data_dir = disk.path().join("data");
             disks.push(disk);
         }

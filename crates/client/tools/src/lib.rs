@@ -25,7 +25,7 @@
 //! # Where to start
 //!
 //! `inspect/cursor.rs`, then `inspect/diff.rs`. Most tests run `etcdctl`, because they need
-//! members: see `bins/etcdctl/tests` and `integration/tests/blackbox`.
+//! members: see `integration/tests/etcdctl` and `integration/tests/blackbox`.
 
 #[cfg(feature = "checks")]
 pub mod checks;

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::process::Command;
 use std::{env, thread};
 
-use harness::{Missing, PATIENCE, Process, skip, until};
+use harness::{PATIENCE, Process, until};
 
 use super::*;
 use crate::{KEEP_NAMES, KILL_ONLY, LOSE_ALL};
@@ -27,7 +27,7 @@ fn is_mounted(path: &Path) -> bool {
 
 #[test]
 fn a_file_needs_its_own_sync_and_that_of_its_directory() {
-    let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+    let disk = Disk::temporary();
     let file = disk.path().join("file");
     disk.record();
     fs::write(&file, "text").unwrap();
@@ -49,7 +49,7 @@ fn a_file_needs_its_own_sync_and_that_of_its_directory() {
 
 #[test]
 fn unsynced_sectors_survive_in_any_combination() {
-    let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+    let disk = Disk::temporary();
     let file = disk.path().join("file");
     fs::write(&file, [1; 512]).unwrap();
     disk.write_back();
@@ -62,7 +62,7 @@ fn unsynced_sectors_survive_in_any_combination() {
 
 #[test]
 fn a_rename_is_atomic_and_precedes_the_removal_of_its_directory() {
-    let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+    let disk = Disk::temporary();
     let names = ["a", "a/old", "new", "other"];
     let [folder, old, new, other] = names.map(|name| disk.path().join(name));
     fs::create_dir(&folder).and_then(|()| fs::write(&old, "")).unwrap();
@@ -77,7 +77,7 @@ fn a_rename_is_atomic_and_precedes_the_removal_of_its_directory() {
 
 #[test]
 fn a_planned_cut_fails_its_sync_and_all_open_files() {
-    let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+    let disk = Disk::temporary();
     let path = disk.path().join("file");
     let mut file = File::create(&path).unwrap();
     disk.write_back();
@@ -91,7 +91,7 @@ fn a_planned_cut_fails_its_sync_and_all_open_files() {
 
 #[test]
 fn failing_and_full_disks_recover() {
-    let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+    let disk = Disk::temporary();
     let file = disk.path().join("file");
     disk.fail(Calls::Syncs);
     assert!(fs::write(&file, "").is_ok() && sync(&file).is_err());
@@ -109,7 +109,7 @@ fn failing_and_full_disks_recover() {
 
 #[test]
 fn a_stalled_call_waits_until_the_disk_resumes_or_its_process_is_killed() {
-    let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+    let disk = Disk::temporary();
     let start = |name| {
         let path = disk.path().join(name);
         fs::write(&path, "").unwrap();
@@ -135,7 +135,7 @@ fn a_mount_ends_with_its_disk_and_with_a_killed_process() {
         println!("stalled");
         panic!("the sync has ended with {:?}", syncing.join());
     }
-    let Some(disk) = Disk::temporary() else { return skip(Missing::Fuse) };
+    let disk = Disk::temporary();
     let (path, _open) = (disk.path().to_owned(), File::create(disk.path().join("file")).unwrap());
     drop(disk);
     assert!(!is_mounted(&path) && !path.exists());

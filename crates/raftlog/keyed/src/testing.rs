@@ -56,16 +56,13 @@ macro_rules! suite {
     };
 }
 
-/// A test that cuts the power at the syncs of a log. The calling crate must depend on `harness` and
-/// `powercut`.
+/// A test that cuts the power at the syncs of a log. The calling crate must depend on `powercut`.
 #[macro_export]
 macro_rules! power_cuts {
     ($store:ty, $options:expr) => {
         #[test]
         fn power_cuts_lose_no_synced_group_without_notice() {
-            let Some(disk) = powercut::Disk::temporary() else {
-                return harness::skip(harness::Missing::Fuse);
-            };
+            let disk = powercut::Disk::temporary();
             let (path, syncs) = (disk.path().join("member/log"), || disk.syncs());
             disk.record();
             let history = $crate::testing::LogHistory::record::<$store>(&path, &$options, &syncs);

@@ -57,8 +57,7 @@ macro_rules! killed_processes {
     };
 }
 
-/// Tests with full disks, for engines that stop when a write or a sync finds no room. The calling
-/// crate must depend on `harness`.
+/// Tests with full disks, for engines that stop when a write or a sync finds no room.
 #[macro_export]
 macro_rules! full_disks {
     ($open:expr) => {
@@ -72,25 +71,20 @@ macro_rules! full_disks {
         $(
             #[test]
             fn $case() {
-                match $crate::testing::Disk::mount() {
-                    Some(disk) => $crate::testing::$case(&disk, &$open),
-                    None => harness::skip(harness::Missing::Root),
-                }
+                $crate::testing::$case(&$crate::testing::Disk::mount(), &$open);
             }
         )+
     };
 }
 
 /// A test that cuts the power at the syncs of an engine. `may_refuse` says whether the engine may
-/// report damage afterwards. The calling crate must depend on `harness` and `powercut`.
+/// report damage afterwards. The calling crate must depend on `powercut`.
 #[macro_export]
 macro_rules! power_cuts {
     ($open:expr, may_refuse: $may_refuse:expr) => {
         #[test]
         fn power_cuts_lose_no_synced_batch_without_notice() {
-            let Some(disk) = powercut::Disk::temporary() else {
-                return harness::skip(harness::Missing::Fuse);
-            };
+            let disk = powercut::Disk::temporary();
             let directory = disk.path().join("member/engine");
             disk.record();
             let syncs = || disk.syncs();

@@ -4,7 +4,6 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::process::Command;
 
-use harness::{Missing, skip};
 use integration::{Cluster, Server, succeed};
 use tempfile::TempDir;
 
@@ -83,9 +82,7 @@ fn a_bare_mount_point_is_no_empty_target() {
 
 #[test]
 fn a_target_that_is_full_or_hangs_disturbs_no_client_and_no_stop() {
-    if !rustix::process::geteuid().is_root() {
-        return skip(Missing::Root);
-    }
+    harness::require_root();
     let disk = Disk::of_size("8m");
     let (target, filler) = (&disk.path().display().to_string(), disk.path().join("filler"));
     fs::write(&filler, vec![1; 9 << 20]).expect_err("the disk is smaller");

@@ -2,105 +2,36 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::SystemTime;
 
-use harness::{READY_LINE, output, own_host, until};
-use integration::{Etcdctl, PATIENCE, Process, Server, Tools, free_address, succeed};
+use harness::{READY_LINE, own_host, until};
+use integration::{Etcdctl, Machine, PATIENCE, Process, Server, Tools, succeed};
 use tempfile::TempDir;
 
 use super::{
     RECIPIENT, identity_files, is_stored, put_and_wait_for_backup, wait_for_line, wait_for_roles,
 };
 
-struct Machine {
-    name: &'static str,
-    port: u16,
-    process: Option<Process>,
-    folder: TempDir,
+/// Issues a certificate. Returns etcd's own `etcdctl` with it, for the member on `at`.
+fn issue(issuer: &Machine, user: &str, at: &Machine) -> Etcdctl {
+    Etcdctl { path: Tools::installed().etcdctl("3.7"), ..issuer.issue(user, at) }
 }
 
-impl Machine {
-    fn new(name: &'static str) -> Self {
-        let next = || free_address().rsplit(':').next()?.parse::<u16>().ok();
-        let mut pairs = std::iter::from_fn(|| next().zip(next()));
-        let (port, _) = pairs.find(|(one, other)| one + 1 == *other).expect("ports are left");
-        Self { name, port, process: None, folder: TempDir::new().expect("there is room") }
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join("a $machine").join(name)
-    }
-
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&Server::under_test().path);
-        command.args([arguments[0], "--name", self.name, "--address", &own_host()]);
-        command.args(["--port", &self.port.to_string(), "--dir"]).arg(self.file(""));
-        command.args(&arguments[1..]);
-        command
-    }
-
-    fn spawn(&mut self, arguments: &[&str]) -> &mut Self {
-        self.process = None;
-        self.process = Some(Process::spawn(&mut self.command(arguments), None));
-        self
-    }
-
-    #[track_caller]
-    fn wait_for(&self, text: &str) -> String {
-        let line = self.process.as_ref().expect("it runs").wait_for_line(text, PATIENCE);
-        line.unwrap_or_else(|why| panic!("{}: {why}", self.name))
-    }
-
-    /// Returns the token.
-    fn init(&mut self, flags: &[&str]) -> String {
-        self.spawn(&[&["init"], flags].concat()).wait_for(READY_LINE);
-        self.wait_for("etcdd join ").rsplit(' ').next().expect("a word").trim_matches('\'').into()
-    }
-
-    #[track_caller]
-    fn check_refused(&self, arguments: &[&str], reason: &str) {
-        let ran = output(&mut self.command(arguments), "", PATIENCE);
-        let error = String::from_utf8_lossy(&ran.stderr);
-        assert!(!ran.status.success() && error.contains(reason), "{error}");
-        assert!(!self.file("").exists(), "the refusal has left files");
-    }
-
-    fn etcdctl_with(&self, certificate: PathBuf, key: PathBuf) -> Etcdctl {
-        let files = [("cacert", self.file("ca.crt")), ("cert", certificate), ("key", key)];
-        Etcdctl {
-            path: Server::under_test().beside("etcdctl"),
-            endpoints: vec![format!("https://{}:{}", own_host(), self.port)],
-            flags: files.map(|(flag, path)| format!("--{flag}={}", path.display())).into(),
-        }
-    }
-
-    fn etcdctl(&self) -> Etcdctl {
-        self.etcdctl_with(self.file("root.pem"), self.file("root.pem")).patient()
-    }
-
-    /// Issues a certificate. Returns genuine `etcdctl` with it, for the member of `at`.
-    fn issue(&self, user: &str, at: &Self) -> Etcdctl {
-        let directory = format!("--dir={}", self.folder.path().display());
-        let files = self.etcdctl().json(&["cert", "issue", user, "--prefix=app/", &directory]);
-        let path = |name: &str| files[name].as_str().expect("a path").into();
-        Etcdctl {
-            path: Tools::installed().etcdctl("3.7"),
-            ..at.etcdctl_with(path("cert"), path("key"))
-        }
-    }
-
-    /// Requests a page of the peer port, with this file as the certificate and this protocol.
-    fn peer_page(&self, path: &str, own: Option<&str>, protocol: &str) -> Result<u16, String> {
-        let own = own.map(|it| tls::Pair { certificate: self.file(it), key: self.file(it) });
-        let settings = tls::Settings { own, trusts_any_server: true, ..tls::Settings::default() };
-        let connector = tls::Connector::new(&settings, &[protocol.as_bytes()]);
-        let url = format!("https://{}:{}", own_host(), self.port + 1);
-        let page = tls::http1::get(connector, (&url, None), path, 1 << 20);
-        let page = tokio::runtime::Runtime::new().expect("threads start").block_on(page);
-        page.map(|page| page.status().as_u16()).map_err(|error| error.to_string())
-    }
+/// Requests a page of the peer port, with this file as the certificate and this protocol.
+fn peer_page(
+    machine: &Machine,
+    path: &str,
+    own: Option<&str>,
+    protocol: &str,
+) -> Result<u16, String> {
+    let own = own.map(|it| tls::Pair { certificate: machine.file(it), key: machine.file(it) });
+    let settings = tls::Settings { own, trusts_any_server: true, ..tls::Settings::default() };
+    let connector = tls::Connector::new(&settings, &[protocol.as_bytes()]);
+    let url = format!("https://{}:{}", own_host(), machine.port + 1);
+    let page = tls::http1::get(connector, (&url, None), path, 1 << 20);
+    let page = tokio::runtime::Runtime::new().expect("threads start").block_on(page);
+    page.map(|page| page.status().as_u16()).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -127,7 +58,7 @@ fn three_commands_give_a_cluster_that_outlives_its_first_machine_and_all_its_dis
     a.process = None;
     fs::remove_dir_all(a.file("")).unwrap();
     put_and_wait_for_backup(&b.etcdctl(), "app/first", target);
-    let (kept, revoked) = (b.issue("kept", &c).patient(), b.issue("revoked", &c));
+    let (kept, revoked) = (issue(&b, "kept", &c).patient(), issue(&b, "revoked", &c));
     kept.wait_for_refusal(&["put", "other", "1"], "permission denied");
     let watcher = revoked.spawn(&["watch", "--prefix", "app/", "--rev=1"]);
     watcher.wait_for_line("app/first", PATIENCE).unwrap();
@@ -188,10 +119,10 @@ fn bad_tokens_servers_and_certificates_are_refused() {
     etcdctl.run(&["member", "remove", absent["id"].as_str().unwrap()]);
     b.spawn(&["join", &token]).wait_for("its credential is revoked");
 
-    assert_eq!(a.peer_page("/members", Some("peer.pem"), "http/1.1"), Ok(200));
-    assert_eq!(a.peer_page("/members", None, "etcdd-join"), Ok(404));
+    assert_eq!(peer_page(&a, "/members", Some("peer.pem"), "http/1.1"), Ok(200));
+    assert_eq!(peer_page(&a, "/members", None, "etcdd-join"), Ok(404));
     for own in [None, Some("root.pem"), Some("server.pem")] {
-        assert!(a.peer_page("/members", own, "http/1.1").is_err(), "{own:?}");
+        assert!(peer_page(&a, "/members", own, "http/1.1").is_err(), "{own:?}");
     }
 }
 
@@ -208,7 +139,7 @@ fn machines_return_with_expired_certificates_until_they_are_removed() {
     b.spawn(&["join"]);
     a.spawn(&["init"]).wait_for("already set up");
     b.wait_for(READY_LINE);
-    b.issue("user", &b).patient().run(&["put", "app/key", "1"]);
+    issue(&b, "user", &b).patient().run(&["put", "app/key", "1"]);
 
     b.process = None;
     let members = a.etcdctl().json(&["autopilot", "status"]);
@@ -254,7 +185,7 @@ fn init_and_join_can_be_killed_at_each_file_and_use_an_existing_authority() {
         machine.spawn(arguments).wait_for(READY_LINE);
     }
     wait_for_roles(&b.etcdctl(), "a b", "");
-    let mut user = a.issue("user", &b).patient();
+    let mut user = issue(&a, "user", &b).patient();
     user.flags[0] = format!("--cacert={certificate}");
     wait_for_line(&user, &["put", "app/key", "1"], &["OK"]);
 }
@@ -332,7 +263,7 @@ fn a_survivor_continues_by_one_command_and_emptied_machines_return() {
     a.spawn(&["init", "--", "--log-level=debug"]).wait_for("--log-level is ignored");
     a.wait_for("use --force-new-cluster");
     Machine::new("c").check_refused(&["join", &token, "--timeout=0s"], "does not run yet");
-    assert_eq!(a.peer_page("/autopilot", None, "etcdd-join"), Ok(409));
+    assert_eq!(peer_page(&a, "/autopilot", None, "etcdd-join"), Ok(409));
     b.spawn(&force);
     wait_for_roles(&b.etcdctl(), "a b", "");
     assert!(a.etcdctl().run(&["get", "key"]).contains("precious"));

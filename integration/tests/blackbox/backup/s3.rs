@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use harness::installed;
-use integration::{Missing, free_address, skip};
+use integration::free_address;
 use tls::authority::{Authority, Subject};
 
 use super::*;
@@ -250,9 +250,8 @@ fn the_stores_of_google_and_azure_get_backups() {
 
 #[test]
 fn seaweedfs_gets_backups() {
-    let Some(weed) = std::env::var_os("ETCDD_SEAWEEDFS") else {
-        return skip(Missing::Seaweedfs);
-    };
+    let weed = std::env::var_os("ETCDD_SEAWEEDFS");
+    let weed = weed.unwrap_or_else(|| installed("seaweedfs/bin/weed").into());
     let mut site = Site::start();
     let user = serde_json::json!({
         "name": "test",

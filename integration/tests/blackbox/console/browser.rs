@@ -3,13 +3,11 @@
 //! number of keys that the first two browse.
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use harness::installed;
-use integration::{
-    Cluster, Missing, Server, Tools, User, repeat_if_spoiled, run_script, skip, succeed,
-};
+use integration::{Cluster, Server, Tools, User, repeat_if_spoiled, run_script, succeed};
 
 use super::ENABLE;
 
@@ -17,17 +15,15 @@ const FLAGS: [&str; 2] = [ENABLE, "--bcrypt-cost=4"];
 
 #[test]
 fn the_pages_work_without_authentication() {
-    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
     repeat_if_spoiled(|| {
         let mut cluster = Cluster::start_with(3, &FLAGS);
-        let mut command = suite("without-login", &chromium, &cluster);
+        let mut command = suite("without-login", &cluster);
         println!("{}", run_script(&mut cluster, &mut command).join("\n"));
     });
 }
 
 #[test]
 fn the_pages_work_with_authentication() {
-    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
     repeat_if_spoiled(|| {
         let mut cluster = Cluster::start_with(3, &FLAGS);
         let ctl = cluster.own_etcdctl();
@@ -35,7 +31,7 @@ fn the_pages_work_with_authentication() {
         ctl.run(&["user", "grant-role", "root", "root"]);
         ctl.run(&["auth", "enable"]);
         cluster.user = Some(User("root"));
-        let mut command = suite("with-login", &chromium, &cluster);
+        let mut command = suite("with-login", &cluster);
         command.env("ROOT_PASSWORD", "root");
         println!("{}", run_script(&mut cluster, &mut command).join("\n"));
     });
@@ -43,15 +39,13 @@ fn the_pages_work_with_authentication() {
 
 #[test]
 fn etcdctl_serves_the_pages_for_etcd() {
-    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
     let etcd = Server::at(Tools::installed().etcd_3_7());
-    run("etcd", &chromium, || Cluster::start_of(&etcd, 3, &[]));
+    run("etcd", || Cluster::start_of(&etcd, 3, &[]));
 }
 
 #[test]
 fn etcdctl_serves_the_pages_for_a_snapshot() {
-    let Some(chromium) = chromium() else { return skip(Missing::Chromium) };
-    run("snapshot", &chromium, || with_backups(&FLAGS));
+    run("snapshot", || with_backups(&FLAGS));
 }
 
 /// The program that `ETCDD_CHROMIUM` names, or else `chromium` in the search path.
@@ -72,21 +66,21 @@ fn with_backups(flags: &[&str]) -> Cluster {
 }
 
 /// Runs a suite that asks for no fault.
-fn run(name: &str, chromium: &Path, start: impl Fn() -> Cluster) {
+fn run(name: &str, start: impl Fn() -> Cluster) {
     repeat_if_spoiled(|| {
         let cluster = start();
-        print!("{}", succeed(&mut suite(name, chromium, &cluster)));
+        print!("{}", succeed(&mut suite(name, &cluster)));
     });
 }
 
-fn suite(name: &str, chromium: &Path, cluster: &Cluster) -> Command {
+fn suite(name: &str, cluster: &Cluster) -> Command {
     let script =
         concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/api/console/pages/browser/main.mjs");
     let mut command = Command::new(installed("bin/node"));
     command
         .args([script, name])
         .env("NODE_PATH", installed("playwright/node_modules"))
-        .env("CHROMIUM", chromium)
+        .env("CHROMIUM", chromium().expect("install chromium, or set ETCDD_CHROMIUM"))
         .env("ETCDCTL", cluster.own_etcdctl().path)
         .env("ENDPOINTS", cluster.endpoints().join(","))
         .env("TMPDIR", cluster.path());

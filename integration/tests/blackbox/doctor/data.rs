@@ -1,7 +1,6 @@
 //! Findings about the keyspace, its size, and its clients.
 
-use integration::{Client, Cluster, Load, Missing, PATIENCE, Server, Tools, eventually, skip};
-use rustix::process::geteuid;
+use integration::{Client, Cluster, Load, PATIENCE, Server, Tools, eventually};
 
 use super::{Report, paste};
 use crate::disk_full::Disk;
@@ -64,9 +63,7 @@ fn history_prefixes_and_a_full_quota_are_found_in_etcd_3_4() {
 
 #[test]
 fn a_disk_with_little_free_space_is_found() {
-    if !geteuid().is_root() {
-        return skip(Missing::Root);
-    }
+    harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     cluster.members[0].data_dir = disk.path().join("data");

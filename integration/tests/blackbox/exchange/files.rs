@@ -3,7 +3,6 @@
 use std::fs;
 
 use fastrand::Rng;
-use integration::{Missing, Server, skip};
 use serde_json::json;
 
 use super::history::Session;
@@ -46,7 +45,7 @@ fn etcdutl_prints_what_etcds_prints() {
 }
 
 #[test]
-fn a_snapshot_is_restored_with_every_engine() {
+fn a_snapshot_is_restored_with_optional_engines() {
     let ours = Programs::ours();
     let source = ours.start(1);
     let content = write(&source, &mut Rng::with_seed(2));
@@ -58,9 +57,6 @@ fn a_snapshot_is_restored_with_every_engine() {
         ["--backend=sled", "--raft-log=sled"],
         ["--backend=rocksdb", "--raft-log=rocksdb"],
     ] {
-        if parts[0] == "--backend=rocksdb" && !Server::under_test().has_parts(&parts) {
-            return skip(Missing::Rocksdb);
-        }
         let mut cluster = ours.restore(&file, 1, &parts);
         ours.run(&["defrag", &flag("data-dir", &cluster.members[0].data_dir)]);
         parts.iter().for_each(|part| cluster.members[0].add_flag((*part).to_owned()));

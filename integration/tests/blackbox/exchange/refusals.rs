@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use fastrand::Rng;
-use integration::{Cluster, Missing, PATIENCE, Process, skip};
-use rustix::process::geteuid;
+use integration::{Cluster, PATIENCE, Process};
 
 use super::host::copy;
 use super::{Programs, check, digests, flag, write};
@@ -125,9 +124,7 @@ fn an_interrupted_command_is_refused_by_both_servers_and_can_be_repeated() {
 
 #[test]
 fn a_disk_that_fills_keeps_nothing_half_made() {
-    if !geteuid().is_root() {
-        return skip(Missing::Root);
-    }
+    harness::require_root();
     let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
     let (volume, small) = (Disk::new(), Disk::of_size("40k"));
     let mut cluster = Cluster::prepare(&theirs.server, 1, &super::FLAGS);

@@ -12,31 +12,16 @@
 //! - `format-3-journal`: a dump of PostgreSQL, with a checkpoint and later entries.
 
 use std::fs::{self, File};
-use std::path::Path;
-use std::process::Command;
 use std::time::SystemTime;
 
 use integration::postgres::Postgres;
-use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, succeed};
-use serde_json::json;
+use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually};
 
 use super::history::AS_ROOT;
 use super::host::{Host, Keys, has_placeholder};
 use super::in_place::crash_everywhere;
 use super::{Programs, flag};
-
-fn unpack(name: &str, into: &Path) {
-    let archive = format!("{}/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    succeed(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(into));
-}
-
-/// Checks the hash that the release returned for its last revision.
-#[track_caller]
-fn check_hash(etcdctl: &Etcdctl, revision: i64, hash: u32) {
-    etcdctl.run(&["get", "any"]);
-    let found = &etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
-    assert_eq!((&found["header"]["revision"], &found["hash"]), (&json!(revision), &json!(hash)));
-}
+use crate::fixtures::{check_hash, unpack};
 
 /// The members of an archive, which have not been started.
 fn unpacked(name: &str, members: usize, flags: &[&str]) -> Cluster {

@@ -1,4 +1,4 @@
-//! Repeats the session in `commands.txt`, which the last release has recorded.
+//! Repeats the sessions of the last release in `commands.txt` and `init-commands.txt`.
 //!
 //! A line that begins with a sign is a command, and the lines below are its exit code and its
 //! output. Standard error is for people, and is not compared.
@@ -11,19 +11,48 @@
 //! | `{` | the paths and the types in the JSON of the output, which may have further ones |
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, PATIENCE, Server, eventually, repeat_if_spoiled};
+use integration::{Cluster, Machine, PATIENCE, Server, eventually, repeat_if_spoiled};
 use serde_json::Value;
 
 use super::{is_recording, read_record, write_record};
+use crate::autopilot::wait_for_roles;
 
 /// The beginning of each line below a command.
 const INDENT: &str = "    ";
 
 #[test]
 fn released_commands_keep_their_output_and_exit_codes() {
-    let record = read_record("commands");
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
+        // The leader raises the command level shortly after the start.
+        let etcdctl = cluster.own_etcdctl();
+        eventually(PATIENCE, "the level", || etcdctl.attempt(&["quota", "set", "x", "--keys=1"]));
+        let (directory, url) = (cluster.path().to_owned(), cluster.members[0].client_url.clone());
+        replay("commands", |line| {
+            if line == "stop the member" {
+                cluster.terminate(0);
+                return Vec::new();
+            }
+            run(line, &directory, ("ETCDCTL_ENDPOINTS", &url))
+        });
+    });
+}
+
+#[test]
+fn released_commands_of_an_init_cluster_keep_their_output_and_exit_codes() {
+    let mut machine = Machine::new("one");
+    machine.init(&["--voters=1"]);
+    wait_for_roles(&machine.etcdctl(), "one", "");
+    let directory = machine.file("").display().to_string();
+    replay("init-commands", |line| run(line, machine.folder.path(), ("ETCDD_DIR", &directory)));
+}
+
+/// Compares the result of each line of a record with the recorded one.
+fn replay(name: &str, mut run: impl FnMut(&str) -> Vec<String>) {
+    let record = read_record(name);
     let mut steps: Vec<(&str, Vec<&str>)> = Vec::new();
     for line in record.lines() {
         match (line.strip_prefix(INDENT), steps.last_mut()) {
@@ -31,45 +60,34 @@ fn released_commands_keep_their_output_and_exit_codes() {
             _ => steps.push((line, Vec::new())),
         }
     }
-    repeat_if_spoiled(|| {
-        let mut cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
-        // The leader raises the command level shortly after the start.
-        let etcdctl = cluster.own_etcdctl();
-        eventually(PATIENCE, "the level", || etcdctl.attempt(&["quota", "set", "x", "--keys=1"]));
-        let (mut recorded, mut changes) = (String::new(), String::new());
-        for (line, expected) in &steps {
-            let printed = run(&mut cluster, line);
-            let is_kept = match line.starts_with(['+', '{']) {
-                true => expected.iter().all(|one| printed.iter().any(|other| one == other)),
-                false => printed == *expected,
-            };
-            let step =
-                printed.iter().fold(format!("{line}\n"), |all, one| all + INDENT + one + "\n");
-            changes += if is_kept { "" } else { &step };
-            recorded += &step;
-        }
-        if is_recording() {
-            write_record("commands", &recorded);
-        } else {
-            assert!(changes.is_empty(), "these results differ from commands.txt:\n{changes}");
-        }
-    });
+    let (mut recorded, mut changes) = (String::new(), String::new());
+    for (line, expected) in &steps {
+        let printed = run(line);
+        let is_kept = match line.starts_with(['+', '{']) {
+            true => expected.iter().all(|one| printed.iter().any(|other| one == other)),
+            false => printed == *expected,
+        };
+        let step = printed.iter().fold(format!("{line}\n"), |all, one| all + INDENT + one + "\n");
+        changes += if is_kept { "" } else { &step };
+        recorded += &step;
+    }
+    if is_recording() {
+        write_record(name, &recorded);
+    } else {
+        assert!(changes.is_empty(), "these results differ from {name}.txt:\n{changes}");
+    }
 }
 
 /// Runs a line of the record. Returns the lines that belong below it.
-fn run(cluster: &mut Cluster, line: &str) -> Vec<String> {
+fn run(line: &str, directory: &Path, (variable, value): (&str, &str)) -> Vec<String> {
     let Some((sign @ ("$" | "~" | "+" | "{"), command)) = line.split_once(' ') else {
-        match line {
-            "stop the member" => drop(cluster.terminate(0)),
-            _ => assert!(line.is_empty() || line.starts_with('#'), "{line} is no command"),
-        }
+        assert!(line.is_empty() || line.starts_with('#'), "{line} is no command");
         return Vec::new();
     };
     let mut words = command.split(' ');
     let program = words.next().expect("a command has a program");
     let mut command = Command::new(Server::under_test().beside(program));
-    let url = &cluster.members[0].client_url;
-    command.args(words).current_dir(cluster.path()).env("ETCDCTL_ENDPOINTS", url);
+    command.args(words).current_dir(directory).env(variable, value);
     let output = harness::output(command.env("ETCDCTL_COMMAND_TIMEOUT", "1m"), "", 2 * PATIENCE);
     // The test shows this only if it fails.
     println!("{line}\n{}", String::from_utf8_lossy(&output.stderr));

@@ -7,7 +7,7 @@ use futures_util::stream;
 use harness::help;
 use integration::postgres::Postgres;
 use integration::{Cluster, Member, PATIENCE, Process, Server, eventually, free_address};
-use proto::Method;
+use proto::{Method, OwnMethod};
 use tonic::client::Grpc;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request};
@@ -32,8 +32,10 @@ fn released_flags_keep_their_names_types_and_defaults() {
         let page = help::page(&server.path, "--help");
         let flags = page.lines().filter(|line| line.starts_with("  --"));
         let mut lines = BTreeSet::from_iter(flags.map(|flag| format!("etcdd {}", flag.trim())));
-        let mut pages =
-            vec![("etcdd", "gateway start".into()), ("etcdd", "grpc-proxy start".into())];
+        let mut pages = Vec::from(
+            ["gateway start", "grpc-proxy start", "init", "join"]
+                .map(|command| ("etcdd", command.into())),
+        );
         for name in ["etcdctl", "etcdutl"] {
             pages.extend(help::leaves(&server.beside(name)).into_iter().map(|leaf| (name, leaf)));
         }
@@ -92,7 +94,10 @@ fn released_grpc_methods_are_served() {
         !answer.is_err_and(|status| status.code() == Code::Unimplemented)
     };
     assert!(!is_served("/etcdserverpb.KV/Unknown"));
-    let served = Method::all().map(Method::path).filter(|path| is_served(path));
+    let served = Method::all()
+        .map(Method::path)
+        .chain(OwnMethod::all().map(OwnMethod::path))
+        .filter(|path| is_served(path));
     let served = BTreeSet::from_iter(served.map(str::to_owned));
     check_lines("methods", || served.clone());
 }

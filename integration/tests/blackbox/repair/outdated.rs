@@ -56,30 +56,37 @@ fn an_emptied_member_ends_or_is_repaired() {
 
 #[test]
 fn a_member_with_an_old_copy_ends_or_is_repaired() {
-    for consensus in ["--consensus=raft", "--consensus=raftrs"] {
-        let mut cluster = Cluster::start_with(3, &[consensus, STEADY]);
-        let (copy, leader) = (cluster.path().join("copy"), cluster.leader());
-        let member = &mut cluster.members[(leader + 1) % 3];
-        let go_back = |member: &mut Member, value| {
-            member.terminate();
-            succeed(Command::new("cp").arg("-r").args([&member.data_dir, &copy]));
-            member.start();
-            write(member, value);
-            member.terminate();
-            member.wipe();
-            fs::rename(&copy, &member.data_dir).expect("the copy exists");
-        };
-        go_back(member, "1");
-        check_refused(member, "the member failed");
-        // The second start has the note of the first, and needs no leader.
-        check_refused(member, "discovery failed");
-        member.add_flag("--auto-repair".to_owned());
-        check_repaired(member, "1");
+    start_from_an_old_copy("--consensus=raft");
+}
 
-        go_back(member, "2");
-        check_repaired(member, "2");
-        cluster.check_same_data();
-    }
+#[test]
+fn a_member_with_an_old_copy_ends_or_is_repaired_with_raftrs() {
+    start_from_an_old_copy("--consensus=raftrs");
+}
+
+fn start_from_an_old_copy(consensus: &str) {
+    let mut cluster = Cluster::start_with(3, &[consensus, STEADY]);
+    let (copy, leader) = (cluster.path().join("copy"), cluster.leader());
+    let member = &mut cluster.members[(leader + 1) % 3];
+    let go_back = |member: &mut Member, value| {
+        member.terminate();
+        succeed(Command::new("cp").arg("-r").args([&member.data_dir, &copy]));
+        member.start();
+        write(member, value);
+        member.terminate();
+        member.wipe();
+        fs::rename(&copy, &member.data_dir).expect("the copy exists");
+    };
+    go_back(member, "1");
+    check_refused(member, "the member failed");
+    // The second start has the note of the first, and needs no leader.
+    check_refused(member, "discovery failed");
+    member.add_flag("--auto-repair".to_owned());
+    check_repaired(member, "1");
+
+    go_back(member, "2");
+    check_repaired(member, "2");
+    cluster.check_same_data();
 }
 
 #[test]

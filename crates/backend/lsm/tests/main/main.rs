@@ -1,4 +1,4 @@
-//! Tests of the engine: the contract's suite, crashes of a real process, and full disks.
+//! Tests of the engine: the contract's suite, and crashes of a real process.
 
 use std::path::Path;
 
@@ -6,8 +6,6 @@ use backend::{Backend, Fault};
 use backend_lsm::{LsmBackend, Options};
 
 mod directories;
-#[cfg(target_os = "linux")]
-mod full_disks;
 mod suite;
 
 /// Memtables of about a hundred records.
@@ -17,10 +15,9 @@ fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     Ok(Box::new(LsmBackend::open(directory, SMALL)?))
 }
 
-/// The process is killed or the power fails while the engine writes, syncs, merges and replaces.
+/// The process is killed while the engine writes, syncs, merges and replaces.
 mod crashes {
     use crate::open_small;
 
     home::killed_processes!(open_small);
-    home::power_cuts!(open_small, may_refuse: false);
 }

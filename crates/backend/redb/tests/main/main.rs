@@ -43,7 +43,6 @@ mod full_disks {
 
     use backend::{Backend, Fault};
     use backend_redb::{Options, RedbBackend};
-    use harness::{Missing, skip};
     use home::testing::{Disk, check, put};
 
     const OPTIONS: Options = Options { cache_bytes: 8 << 20 };
@@ -54,7 +53,7 @@ mod full_disks {
 
     #[test]
     fn a_sync_without_room_is_not_begun() {
-        let Some(disk) = Disk::mount() else { return skip(Missing::Root) };
+        let disk = Disk::mount();
         let engine = disk.open(&open);
         put(&*engine, 0..1000);
         engine.sync().expect("there is room");

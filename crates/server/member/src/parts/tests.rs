@@ -67,6 +67,7 @@ fn the_error_for_a_missing_part_names_its_feature() {
 }
 
 #[test]
+#[cfg(feature = "parts-in-rust")]
 fn the_other_consensus_is_named_with_its_feature() {
     let mut parts = Parts::compiled_in();
     let asked = Config::from_flags(["--consensus=raftrs"]).expect("the flags are valid");
@@ -106,6 +107,7 @@ fn parts_of_others_are_chosen_like_ours() {
 }
 
 /// The peer URLs of the configuration with these flags, adapted to the transport.
+#[cfg(feature = "parts-in-rust")]
 fn peer_urls(parts: &Parts, flags: &[&str]) -> Vec<String> {
     let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
     let (config, _) = parts.settle(config).expect("the parts are available");
@@ -113,6 +115,7 @@ fn peer_urls(parts: &Parts, flags: &[&str]) -> Vec<String> {
 }
 
 #[test]
+#[cfg(feature = "parts-in-rust")]
 fn default_peer_urls_follow_the_transport() {
     let mut parts = Parts::compiled_in();
     assert_eq!(peer_urls(&parts, &[]), ["http://localhost:2380"; 3]);
@@ -129,6 +132,7 @@ fn default_peer_urls_follow_the_transport() {
 }
 
 #[test]
+#[cfg(feature = "parts-in-rust")]
 fn a_transport_is_known_by_the_urls_that_it_understands() {
     let mut parts = Parts::compiled_in();
     let quic = parts.transports.get("quic").expect("it is compiled in");
@@ -161,8 +165,14 @@ fn a_journal_excludes_the_settings_of_raft() {
         let text = refused(&parts, &flags);
         assert!(text.starts_with(words), "{text}");
     }
-    // The default of `--initial-cluster` would need another transport.
-    let flags = [&journal[..], &["--listen-peer-urls=quic://127.0.0.1:1"]].concat();
-    assert_eq!(peer_urls(&parts, &flags), ["quic://127.0.0.1:1"; 3]);
     assert!(!format!("{:?}", Config::from_flags(journal)).contains("secret"));
+}
+
+/// The default of `--initial-cluster` would need another transport.
+#[test]
+#[cfg(feature = "parts-in-rust")]
+fn a_journal_accepts_quic_without_an_initial_cluster() {
+    let journal = "--journal=postgres://localhost/b";
+    let flags = ["--consensus=journal", journal, "--listen-peer-urls=quic://127.0.0.1:1"];
+    assert_eq!(peer_urls(&Parts::compiled_in(), &flags), ["quic://127.0.0.1:1"; 3]);
 }

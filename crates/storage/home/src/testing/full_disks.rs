@@ -29,12 +29,13 @@ const ATTEMPTS_MAX: usize = 5;
 pub struct Disk(TempDir);
 
 impl Disk {
-    /// Returns `None` if the test may not mount a file system.
+    /// Mounts the file system. Panics without root.
     #[must_use]
-    pub fn mount() -> Option<Self> {
+    pub fn mount() -> Self {
         let this = Self(tempfile::tempdir().expect("there is room for a directory"));
         let mounted = mount("tmpfs", this.0.path(), "tmpfs", MountFlags::empty(), DISK);
-        mounted.inspect_err(|error| println!("mounting a disk: {error}")).ok().map(|()| this)
+        mounted.expect("mounting a disk needs root");
+        this
     }
 
     /// The directory for an engine.

@@ -2,22 +2,8 @@
 
 use std::process::Command;
 
-use harness::{PATIENCE, eventually};
-
 use crate::pair::Pair;
-use crate::program::{Member, Outcome, PATIENT, run};
-
-fn ours(arguments: &[&str]) -> Outcome {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    command.args(arguments);
-    run(command, "")
-}
-
-fn out(arguments: &[&str]) -> String {
-    let outcome = ours(arguments);
-    assert_eq!(outcome.code, Some(0), "{}", outcome.err);
-    String::from_utf8_lossy(&outcome.out).into_owned()
-}
+use crate::program::{Member, Outcome, PATIENT, our_etcdctl, run};
 
 #[test]
 fn flags_are_read_as_by_etcd() {
@@ -98,7 +84,7 @@ fn variables_set_flags_that_are_not_given() {
 fn api_version_3_is_silent_and_an_unknown_one_gets_a_warning() {
     let member = Member::start();
     let put = |version: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let mut command = Command::new(our_etcdctl());
         command.env_clear().env("ETCDCTL_API", version).args(PATIENT);
         command.args(["--endpoints", member.endpoint.as_str(), "put", "k", "v"]);
         run(command, "")
@@ -106,40 +92,4 @@ fn api_version_3_is_silent_and_an_unknown_one_gets_a_warning() {
     assert_eq!(put("3"), Outcome { code: Some(0), out: b"OK\n".to_vec(), err: String::new() });
     let other = put("v3");
     assert!(other.code == Some(0) && other.err.contains("\"ETCDCTL_API=v3\""), "{other:?}");
-}
-
-#[test]
-fn help_is_printed() {
-    for arguments in [&[][..], &["help"], &["--help"], &["-h"], &["lease", "bogus"], &["member"]] {
-        assert!(out(arguments).contains("Usage:\n  etcdctl "), "{arguments:?}");
-    }
-    for arguments in [&["get", "-h"][..], &["help", "get"], &["get", "k", "--help"]] {
-        let text = out(arguments);
-        assert!(text.contains("Usage:\n  etcdctl get [options] <key> [range_end]\n"), "{text}");
-        assert!(text.contains("\n      --limit int            "), "{text}");
-    }
-    let text = out(&["options"]);
-    assert!(text.contains("  -w, --write-out string             "), "{text}");
-    assert_eq!(out(&["version"]), "etcdctl version: 3.7.5\nAPI version: 3.7\n");
-}
-
-#[test]
-fn no_member_listens() {
-    let timeout = "--command-timeout=200ms";
-    // On a slow machine, the command can time out before its first attempt has failed.
-    let failed = |endpoints, why| {
-        eventually(PATIENCE, why, || {
-            let outcome = ours(&["get", "k", endpoints, timeout]);
-            assert_eq!(outcome.code, Some(1), "{}", outcome.err);
-            if outcome.err.contains(why) { Ok(outcome.err) } else { Err(outcome.err) }
-        })
-    };
-    let err = failed("--endpoints=127.0.0.1:1", "connection refused");
-    let (logged, said) = err.split_once('\n').expect("standard error has two lines");
-    assert!(logged.contains("retrying of unary invoker failed"), "{logged}");
-    assert_eq!(said, "Error: context deadline exceeded\n");
-    let outcome = ours(&["get", "k", "--endpoints=", timeout]);
-    assert_eq!(outcome.err, "Error: etcdclient: no available endpoints\n");
-    assert_eq!(outcome.code, Some(2));
-    failed("--endpoints=unix://a", "dial unix a: no such file");
 }

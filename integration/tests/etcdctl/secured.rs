@@ -8,7 +8,7 @@ use harness::{PATIENCE, Process, eventually};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
-use crate::program::{Member, Outcome, PATIENT, run};
+use crate::program::{Member, Outcome, PATIENT, our_etcdctl, run};
 
 const GET_BRIEFLY: [&str; 3] = ["get", "k", "--command-timeout=1s"];
 
@@ -50,7 +50,7 @@ impl World {
     }
 
     fn command(&self, endpoint: &str, files: &[(&str, &str)], more: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let mut command = Command::new(our_etcdctl());
         command.arg(format!("--endpoints={endpoint}")).args(PATIENT);
         for (flag, name) in files {
             command.arg(format!("--{flag}={}", self.file(name).display()));
@@ -74,7 +74,7 @@ fn certificates_are_shown_and_asked_for() {
     let skips = world.etcdctl(&https, &fits[1..], &["--insecure-skip-tls-verify", "get", "k"]);
     assert_eq!(String::from_utf8_lossy(&skips.out), "k\nv\n", "{skips:?}");
 
-    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    let mut command = Command::new(our_etcdctl());
     command.args(PATIENT).args(["get", "k"]).env("ETCDCTL_ENDPOINTS", &https);
     for (flag, name) in fits {
         command.env(format!("ETCDCTL_{}", flag.to_uppercase()), world.file(name));

@@ -8,7 +8,7 @@ use harness::Process;
 use prost::Message;
 use proto::etcdserverpb::MemberListResponse;
 
-use crate::program::{Member, Outcome, PATIENT, run};
+use crate::program::{Member, Outcome, PATIENT, our_etcdctl, run};
 
 /// The texts before and after a measurement: remaining seconds, durations and memory.
 const MEASURED: [(&str, &str); 6] = [
@@ -133,7 +133,7 @@ pub(crate) struct Pair {
 impl Pair {
     pub(crate) fn start() -> Self {
         Self {
-            ours: Side::new(env!("CARGO_BIN_EXE_etcdctl").into()),
+            ours: Side::new(our_etcdctl()),
             genuine: Side::new(harness::installed("etcd-3.5.1/bin/etcdctl")),
         }
     }

@@ -2,6 +2,7 @@
 
 mod beside_etcd;
 mod checks;
+#[cfg(feature = "parts-in-rust")]
 mod convert;
 mod embedded;
 mod formats;
@@ -9,7 +10,10 @@ mod journal;
 mod member;
 mod metrics;
 mod parts;
+#[cfg(feature = "parts-in-rust")]
 mod quic;
+#[cfg(feature = "parts-in-rust")]
+mod raftrs;
 mod seat;
 mod secured;
 mod sockets;

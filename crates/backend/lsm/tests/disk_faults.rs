@@ -1,12 +1,11 @@
-//! Tests on a disk that is really full. It is a small file system in memory, if the test may mount
-//! one.
+//! The engine on a full disk, and with power cuts. These tests mount file systems.
 
 use std::fs;
 use std::path::Path;
 
 use backend::{Backend, Fault};
 use backend_lsm::{LsmBackend, Options};
-use harness::{Missing, skip, until};
+use harness::until;
 use home::testing::{Disk, check, put};
 
 const OPTIONS: Options = Options { cache_bytes: 1 << 20, memtable_bytes: 1 << 20 };
@@ -14,6 +13,14 @@ const OPTIONS: Options = Options { cache_bytes: 1 << 20, memtable_bytes: 1 << 20
 fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     Ok(Box::new(LsmBackend::open(directory, OPTIONS)?))
 }
+
+/// With memtables of about a hundred records, the power also fails during merges.
+fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
+    let options = Options { cache_bytes: 64 << 10, memtable_bytes: 16 << 10 };
+    Ok(Box::new(LsmBackend::open(directory, options)?))
+}
+
+home::power_cuts!(open_small, may_refuse: false);
 
 fn tables(directory: &Path) -> usize {
     let entries = fs::read_dir(directory.join("tree-1/tables")).expect("the directory exists");
@@ -24,7 +31,7 @@ fn tables(directory: &Path) -> usize {
 /// Repeated attempts must not add runs, because the list of files stores their number in one byte.
 #[test]
 fn many_attempts_on_a_full_disk_make_no_more_files() {
-    let Some(disk) = Disk::mount() else { return skip(Missing::Root) };
+    let disk = Disk::mount();
     let engine = disk.open(&open);
     put(&*engine, 0..1);
     engine.sync().expect("there is room");
@@ -44,7 +51,7 @@ fn many_attempts_on_a_full_disk_make_no_more_files() {
 
 #[test]
 fn writes_stay_in_memory_while_the_disk_is_full() {
-    let Some(disk) = Disk::mount() else { return skip(Missing::Root) };
+    let disk = Disk::mount();
     let engine = disk.open(&open);
     put(&*engine, 0..1000);
     engine.sync().expect("there is room");
@@ -69,7 +76,7 @@ fn writes_stay_in_memory_while_the_disk_is_full() {
 
 #[test]
 fn an_engine_opens_on_a_full_disk() {
-    let Some(disk) = Disk::mount() else { return skip(Missing::Root) };
+    let disk = Disk::mount();
     let engine = disk.open(&open);
     put(&*engine, 0..3000);
     engine.sync().expect("there is room");

@@ -7,9 +7,8 @@ use std::process::Command;
 use harness::{MemberSetup, PATIENCE, Process, eventually, free_address, installed, output};
 use tls::authority::{Authority, Subject};
 
-use crate::program::etcdd;
+use crate::program::{etcdd, our_etcdctl};
 
-const OURS: &str = env!("CARGO_BIN_EXE_etcdctl");
 const GENUINE_ETCDCTL: &str = "etcd-3.4.23/bin/etcdctl";
 const GENUINE_ETCD: &str = "etcd-3.4.23/bin/etcd";
 
@@ -181,7 +180,7 @@ impl Side {
     }
 
     fn ours() -> Self {
-        Self::start(OURS.into(), &installed(GENUINE_ETCD))
+        Self::start(our_etcdctl(), &installed(GENUINE_ETCD))
     }
 
     fn command(&self, line: &str) -> Command {
@@ -236,7 +235,7 @@ fn commands_print_what_those_of_etcd_print() {
     let genuine = Side::start(installed(GENUINE_ETCDCTL), &installed(GENUINE_ETCD));
     let expected: Vec<_> = SCRIPT.lines().map(|line| genuine.run(line)).collect();
     for server in servers() {
-        let ours = Side::start(OURS.into(), &server);
+        let ours = Side::start(our_etcdctl(), &server);
         for (line, expected) in SCRIPT.lines().zip(&expected) {
             assert_eq!(&ours.run(line), expected, "{line} (left: ours, {})", server.display());
         }
@@ -247,7 +246,7 @@ fn commands_print_what_those_of_etcd_print() {
 fn a_closed_port_is_reported_as_in_etcd() {
     let endpoint = format!("http://{}", free_address());
     for line in ["ls", "--no-sync set /a b", "--no-sync member list", "cluster-health"] {
-        let [ours, genuine] = [PathBuf::from(OURS), installed(GENUINE_ETCDCTL)]
+        let [ours, genuine] = [our_etcdctl(), installed(GENUINE_ETCDCTL)]
             .map(|program| outcome(etcdctl(&program, &endpoint, line), ""));
         assert_eq!(ours, genuine, "{line} (left: ours)");
     }
@@ -255,7 +254,7 @@ fn a_closed_port_is_reported_as_in_etcd() {
 
 /// Runs our `etcdctl` with `ETCDCTL_API=2`, an endpoint without a scheme, and no flag of that API.
 fn with_leftover(setup: &MemberSetup, line: &str) -> (Option<i32>, String, String) {
-    let mut command = Command::new(OURS);
+    let mut command = Command::new(our_etcdctl());
     command.env("ETCDCTL_API", "2").env("ETCDCTL_COMMAND_TIMEOUT", "1m");
     command.env("ETCDCTL_ENDPOINTS", setup.client_url.trim_start_matches("http://"));
     command.env("ETCDCTL_USERNAME", "root:hidden").args(line.split(' '));
@@ -367,7 +366,7 @@ fn certificates_come_from_flags_and_variables() {
     let _server = setup.start(etcd.args(files.split(' ')));
 
     let run = |line: &str| {
-        let mut command = etcdctl(Path::new(OURS), &setup.client_url, line);
+        let mut command = etcdctl(&our_etcdctl(), &setup.client_url, line);
         command.env("ETCDCTL_CA_FILE", &ca);
         outcome(command, "")
     };

@@ -24,8 +24,6 @@ use raftlog_wal::files::{Files, Syncs, System};
 use raftlog_wal::{SEGMENT_BYTES, Wal};
 use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
-use super::world::store;
-
 const ETCD: &str = "etcd-3.5.1/bin/etcd";
 
 const IDENTITY: Identity =
@@ -122,7 +120,8 @@ fn write(log: &mut dyn RaftLog, entries: &[Entry]) {
     for entry in entries {
         let hard_state =
             HardState { term: entry.term, vote: Some(IDENTITY.node), commit: entry.index };
-        store(log, std::slice::from_ref(entry), Some(hard_state));
+        log.append(std::slice::from_ref(entry), Some(hard_state)).expect("appends");
+        log.sync().expect("syncs");
     }
 }
 

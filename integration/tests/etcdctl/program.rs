@@ -1,10 +1,10 @@
 //! Runs etcd servers and commands as child processes.
 
-use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use harness::{MemberSetup, PATIENCE, Process, installed};
+use integration::Server;
 
 /// Timeouts that only end a command that hangs. A later flag overrides them.
 pub(crate) const PATIENT: [&str; 3] =
@@ -44,7 +44,7 @@ impl Member {
 
     /// The command of [`Self::ours`].
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let mut command = Command::new(our_etcdctl());
         command.env_clear().env("ETCDCTL_ENDPOINTS", &self.endpoint).args(PATIENT).args(arguments);
         command
     }
@@ -76,10 +76,12 @@ pub(crate) struct Outcome {
 
 /// The path of our server.
 pub(crate) fn etcdd() -> PathBuf {
-    let beside = || Path::new(env!("CARGO_BIN_EXE_etcdctl")).with_file_name("etcdd");
-    let etcdd = env::var_os("ETCDD_BIN").map_or_else(beside, PathBuf::from);
-    assert!(etcdd.exists(), "{} is missing: run `cargo build --bins`", etcdd.display());
-    etcdd
+    Server::under_test().path.clone()
+}
+
+/// The `etcdctl` under test.
+pub(crate) fn our_etcdctl() -> PathBuf {
+    Server::under_test().beside("etcdctl")
 }
 
 /// Runs a command until it exits.

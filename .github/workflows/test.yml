@@ -1,0 +1,52 @@
+name: Run a test command
+
+on:
+  workflow_call:
+    inputs:
+      command:
+        type: string
+        required: true
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # The tests unpack Debian 12 packages. They mount disks and start a Docker engine, which needs
+    # privileges and temporary directories that are not on the container's overlay.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --volume /tmp --volume /var/tmp
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
+    steps:
+      # A runner is only promised 14 GB of free space. This suite moves gigabytes between members.
+      - name: Free disk space
+        if: contains(inputs.command, 'migration')
+        run: find /unused -mindepth 2 -delete
+      # The upgrade tests build earlier releases from their commits.
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: integration/references/etcd-3.7/go.mod
+          cache: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - name: Prepare the machine
+        run: |
+          apt-get update -qq
+          apt-get install -qq -y python3-pip python3-venv
+          rustup component add clippy rustfmt
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: ${{ inputs.command }}

@@ -1,0 +1,51 @@
+//! Commands that need no server. `integration/tests/etcdctl` compares the others with etcd's.
+
+use std::process::Command;
+
+use harness::{PATIENCE, eventually, output, succeed};
+
+const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
+
+fn out(arguments: &[&str]) -> String {
+    succeed(Command::new(ETCDCTL).args(arguments))
+}
+
+/// Runs a `get` that must fail with this exit code. Returns its standard error.
+fn failed_get(endpoints: &str, code: i32) -> String {
+    let arguments = ["get", "k", endpoints, "--command-timeout=200ms"];
+    let output = output(Command::new(ETCDCTL).args(arguments), "", PATIENCE);
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+fn help_is_printed() {
+    for arguments in [&[][..], &["help"], &["--help"], &["-h"], &["lease", "bogus"], &["member"]] {
+        assert!(out(arguments).contains("Usage:\n  etcdctl "), "{arguments:?}");
+    }
+    for arguments in [&["get", "-h"][..], &["help", "get"], &["get", "k", "--help"]] {
+        let text = out(arguments);
+        assert!(text.contains("Usage:\n  etcdctl get [options] <key> [range_end]\n"), "{text}");
+        assert!(text.contains("\n      --limit int            "), "{text}");
+    }
+    let text = out(&["options"]);
+    assert!(text.contains("  -w, --write-out string             "), "{text}");
+    assert_eq!(out(&["version"]), "etcdctl version: 3.7.5\nAPI version: 3.7\n");
+}
+
+#[test]
+fn no_member_listens() {
+    // On a slow machine, the command can time out before its first attempt has failed.
+    let failed = |endpoints, why| {
+        eventually(PATIENCE, why, || {
+            let err = failed_get(endpoints, 1);
+            if err.contains(why) { Ok(err) } else { Err(err) }
+        })
+    };
+    let err = failed("--endpoints=127.0.0.1:1", "connection refused");
+    let (logged, said) = err.split_once('\n').expect("standard error has two lines");
+    assert!(logged.contains("retrying of unary invoker failed"), "{logged}");
+    assert_eq!(said, "Error: context deadline exceeded\n");
+    assert_eq!(failed_get("--endpoints=", 2), "Error: etcdclient: no available endpoints\n");
+    failed("--endpoints=unix://a", "dial unix a: no such file");
+}

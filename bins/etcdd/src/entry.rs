@@ -1,0 +1,38 @@
+//! The entry point of the binary.
+
+use std::process::ExitCode;
+
+/// The commands that this build has, for the help.
+const COMMANDS: &[(&str, &str)] = &[
+    #[cfg(feature = "gateway")]
+    ("gateway start [flags]", "Forward TCP connections to the members of a cluster."),
+    #[cfg(feature = "grpc-proxy")]
+    ("grpc-proxy start [flags]", "Start a gRPC proxy for a cluster."),
+    #[cfg(feature = "init")]
+    ("init [flags]", "Found a cluster with TLS and authentication on this machine."),
+    #[cfg(feature = "init")]
+    ("join TOKEN [flags]", "Add this machine to such a cluster."),
+];
+
+/// Runs `etcdd` with the arguments of this process. This is not a stable API.
+pub fn run() -> ExitCode {
+    // All flags and variables of etcd are text, so bytes that are not UTF-8 are replaced.
+    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(text).collect();
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    // Only the first argument names a command. A later one can be a value: `--name gateway`.
+    #[cfg(feature = "gateway")]
+    if let Some(code) = crate::command::run(&crate::gateway::COMMAND, &arguments) {
+        return code;
+    }
+    #[cfg(feature = "grpc-proxy")]
+    if let Some(code) = crate::command::run(&crate::grpc_proxy::COMMAND, &arguments) {
+        return code;
+    }
+    #[cfg(feature = "init")]
+    if let Some(code) = crate::setup::run(&arguments) {
+        return code;
+    }
+    let assembly = member::Assembly::usual().listing(COMMANDS).with_release(release::RELEASE);
+    member::run_of(assembly, arguments, variables)
+}

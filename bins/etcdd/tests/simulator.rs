@@ -1,0 +1,18 @@
+//! A few simulator seeds for plain `cargo test`. The `sim` crate is not a default member, because
+//! `cargo build` would then compile it, and put its simulated disk into the server.
+
+use sim::{ConsensusPart, Options, run};
+
+#[test]
+fn simulated_clusters_violate_no_invariant() {
+    let raft = || Options::of(2_000);
+    let journal = Options { part: ConsensusPart::Journal, ..raft() };
+    for (seeds, options) in [(8, raft()), (3, journal), (1, Options { autopilot: true, ..raft() })]
+    {
+        for seed in 1..=seeds {
+            if let Err(failure) = run(seed, &options) {
+                panic!("seed {seed} with {options:?}: {}", failure.violation);
+            }
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Short tests of the real binaries. They need no root, no network and no other tools.
+//!
+//! Run them with plain `cargo test`, which also builds `etcdctl` and `etcdutl`. The suites in
+//! `integration/tests` cover each topic in depth.
+
+mod api;
+mod recovery;
+mod replication;
+mod security;
+
+use integration::{Cluster, Etcdctl, PATIENCE, eventually};
+
+fn single_member() -> (Cluster, Etcdctl) {
+    let cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
+    let etcdctl = cluster.own_etcdctl().patient();
+    (cluster, etcdctl)
+}
+
+/// Retries a command that an election can interrupt. Returns its output.
+#[track_caller]
+fn retry(etcdctl: &Etcdctl, arguments: &[&str]) -> String {
+    eventually(PATIENCE, arguments[0], || etcdctl.attempt(arguments))
+}

@@ -1,0 +1,26 @@
+//! `etcdutl`: works on snapshot files and on the data directories of stopped members.
+//!
+//! ```text
+//!   arguments ─► cmdline: finds the command, reads the flags ─► a command ─► datadir
+//! ```
+//!
+//! The program reads arguments and data directories. It prints results to standard output, and
+//! progress and errors to standard error. Flags, output formats and exit codes follow `etcdutl` of
+//! etcd 3.7. Only `snapshot restore --journal` reads environment variables and opens a connection.
+//!
+//! # Invariants
+//!
+//! - Only `cleanup`, `defrag` and `migrate` change existing data.
+//!
+//! # Where to start
+//!
+//! `tree.rs` is the table of all commands.
+
+mod call;
+mod convert;
+mod entry;
+mod snapshot;
+mod tree;
+mod upkeep;
+
+pub use entry::run;

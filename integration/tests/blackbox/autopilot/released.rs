@@ -1,0 +1,74 @@
+//! The files of `etcdd init` in release 0.1.3 keep working. `format-3-init` has throwaway keys:
+//!
+//! - `machine`: the only voter, after `kill -9`. Its own certificates have expired.
+//! - `backups`: its full and incremental backups, encrypted to [`super::RECIPIENT`].
+//! - `users`: certificates of the users `kept` and `revoked`, which may access `app/`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use harness::READY_LINE;
+use integration::{Etcdctl, Machine, PATIENCE, Process, Server, eventually};
+use tempfile::TempDir;
+
+use super::{identity_files, put_and_wait_for_backup};
+use crate::fixtures::{check_hash, unpack};
+
+/// The directory and the client URL with which the fixture was recorded.
+const DIRECTORY: &str = "/tmp/etcdd-fixture";
+const CLIENT_URL: &str = "https://127.13.0.1:12379";
+
+/// These are one test, because a restore is refused while the original member runs.
+#[test]
+fn an_init_directory_opens_and_its_encrypted_backup_is_restored() {
+    for check in [restart, restore] {
+        let root = TempDir::new().expect("a temporary directory");
+        unpack("format-3-init", root.path());
+        check(root.path(), &root.path().join("backups").display().to_string());
+    }
+}
+
+fn restart(root: &Path, backups: &str) {
+    for file in ["backup-target", "etcdd.conf"].map(|name| root.join("machine").join(name)) {
+        let text = fs::read_to_string(&file).expect("the fixture has it");
+        fs::write(file, text.replace(DIRECTORY, &root.to_string_lossy())).expect("it is writable");
+    }
+    let mut init = Command::new(&Server::under_test().path);
+    let member = Process::spawn(init.args(["init", "--dir"]).arg(root.join("machine")), None);
+    member.wait_for_line(READY_LINE, PATIENCE).expect("the member starts");
+    check_users(root, CLIENT_URL);
+    let admin = etcdctl(root, CLIENT_URL, "machine/root.pem", "machine/root.pem").patient();
+    check_hash(&admin, 5, 1_612_282_169);
+    put_and_wait_for_backup(&admin, "later", backups);
+    let [identity, _] = identity_files(root);
+    let verified = admin.run(&["backup", "verify", backups, "--identity-file", &identity]);
+    assert!(verified.contains("3 keys"), "{verified}");
+}
+
+fn restore(root: &Path, backups: &str) {
+    let ([identity, _], mut machine) = (identity_files(root), Machine::new("restored"));
+    let target = format!("--backup-target={backups}");
+    machine.init(&["--restore", backups, "--identity-file", &identity, "--", &target]);
+    check_users(root, &machine.etcdctl().endpoints[0]);
+    assert_eq!(machine.etcdctl().json(&["get", "--prefix", ""])["count"], 2);
+}
+
+/// Checks the keys, and that the CA, the permissions and the revocation still apply.
+fn check_users(root: &Path, url: &str) {
+    let [kept, revoked] = ["users/client-kept", "users/client-revoked"]
+        .map(|stem| etcdctl(root, url, &format!("{stem}.crt"), &format!("{stem}.key")));
+    let keys = eventually(PATIENCE, "a read", || kept.attempt(&["get", "--prefix", "app/"]));
+    assert_eq!(keys, "app/first\none\napp/last\ntwo\n");
+    kept.wait_for_refusal(&["get", "other"], "permission denied");
+    revoked.attempt(&["get", "app/first", "--command-timeout=2s"]).expect_err("it is revoked");
+}
+
+fn etcdctl(root: &Path, url: &str, certificate: &str, key: &str) -> Etcdctl {
+    let files = [("cacert", "users/ca.crt"), ("cert", certificate), ("key", key)];
+    Etcdctl {
+        path: Server::under_test().beside("etcdctl"),
+        endpoints: vec![url.to_owned()],
+        flags: files.map(|(flag, name)| format!("--{flag}={}", root.join(name).display())).into(),
+    }
+}

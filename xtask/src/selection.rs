@@ -1,0 +1,95 @@
+//! The sets of packages and features that tests are built with.
+//!
+//! Cargo chooses the features of libraries for each set, and compiles them again if they differ.
+//! Each new set therefore costs minutes.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::LazyLock;
+
+use crate::build::{cargo, finish, install, metadata, target};
+
+#[derive(Clone, Copy)]
+pub(crate) struct Selection {
+    /// Package names, separated by spaces. `DEFAULT` stands for the default members.
+    packages: &'static str,
+    flags: &'static str,
+}
+
+impl Selection {
+    /// What plain `cargo test` selects.
+    pub(crate) const DEFAULT: Self = Self { packages: "DEFAULT", flags: "" };
+
+    /// For single targets of the black-box tests, the nemesis and the simulator. With the default
+    /// members, they reuse the libraries that `cargo test` has compiled.
+    pub(crate) const DRIVERS: Self =
+        Self { packages: "DEFAULT etcdd-integration etcdd-nemesis etcdd-sim", flags: "" };
+
+    /// The optional components, and the packages whose tests use them.
+    pub(crate) const COMPONENTS: Self = Self {
+        packages: "etcdd etcdd-etcdctl etcdd-etcdutl etcdd-member etcdd-server etcdd-examples \
+            etcdd-replica etcdd-fuzz etcdd-backend-fjall etcdd-backend-redb etcdd-backend-rocksdb \
+            etcdd-backend-sled etcdd-keyedlog etcdd-raftlog-rocksdb etcdd-raftlog-sled \
+            etcdd-store-rocksdb etcdd-store-sled etcdd-consensus-raftrs etcdd-transport-quic",
+        flags: "--features=parts,azure,gcs",
+    };
+
+    /// The load generator, and the test libraries that it uses.
+    pub(crate) const TOOLS: Self =
+        Self { packages: "etcdd-integration etcdd-load etcdd-nemesis etcdd-powercut", flags: "" };
+
+    /// No bug is active unless a run plants it, so one build serves all long simulations.
+    pub(crate) const SIMULATOR: Self =
+        Self { packages: "etcdd-sim", flags: "--release --features=planted" };
+
+    pub(crate) const XTASK: Self = Self { packages: "xtask", flags: "" };
+
+    /// A Cargo command, such as `build --bins`, for this selection.
+    pub(crate) fn cargo(self, command: &str) -> Command {
+        let mut cargo = cargo(&format!("{command} {}", self.flags));
+        cargo.args(self.packages().map(|name| format!("--package={name}")));
+        cargo
+    }
+
+    pub(crate) fn packages(self) -> impl Iterator<Item = &'static str> {
+        static DEFAULT: LazyLock<Vec<String>> = LazyLock::new(|| {
+            let workspace = metadata().expect("Cargo has just built xtask from this workspace");
+            workspace.workspace_default_packages().iter().map(|it| it.name.to_string()).collect()
+        });
+        self.packages.split_whitespace().flat_map(|name| match name {
+            "DEFAULT" => DEFAULT.iter().map(String::as_str).collect(),
+            name => vec![name],
+        })
+    }
+}
+
+/// A build of `etcdd`, `etcdctl` and `etcdutl` for black-box tests.
+#[derive(Clone, Copy)]
+pub(crate) enum Binaries {
+    /// The default features, unoptimized.
+    Debug,
+    /// The README's build.
+    Release,
+    /// All components that need no C++ compiler, unoptimized.
+    RustComponents,
+    /// All components, unoptimized.
+    AllComponents,
+}
+
+impl Binaries {
+    /// Builds the binaries, and returns their directory.
+    pub(crate) fn build(self) -> Result<PathBuf, String> {
+        let (mut build, directory) = match self {
+            Self::Debug => (cargo("build"), "debug"),
+            Self::Release => (cargo("build --release"), "release"),
+            Self::RustComponents => (cargo("build --features=parts-in-rust"), "debug"),
+            Self::AllComponents => {
+                install("compilers")?;
+                // With a test target, the libraries get the same features as in `cargo test`.
+                (Selection::COMPONENTS.cargo("build --bins --test=usage"), "debug")
+            }
+        };
+        finish(&mut build)?;
+        Ok(target()?.join(directory))
+    }
+}

@@ -1,0 +1,179 @@
+//! One step of a suite: a `cargo test` command, or another check.
+
+use std::env;
+use std::process::Command;
+use std::thread::available_parallelism;
+
+use crate::build::{finish, output};
+use crate::integration::{in_docker, with_emulator};
+use crate::scratch::Scratch;
+use crate::selection::{Binaries, Selection};
+
+pub(crate) enum Step {
+    Tests(Tests),
+    /// A title, and a check that is not a Cargo test.
+    Check(&'static str, fn() -> Result<(), String>),
+}
+
+pub(crate) struct Tests {
+    pub(crate) selection: Selection,
+    /// The value of `--test`. Without it, Cargo runs the default targets of the packages.
+    pub(crate) target: Option<&'static str>,
+    pub(crate) filter: Filter,
+    /// The binaries that the tests start, and what else they need.
+    pub(crate) server: Option<(Binaries, Environment)>,
+}
+
+/// Divides a target among suites, by substrings of the test names.
+#[derive(Clone, Copy)]
+pub(crate) enum Filter {
+    All,
+    Only(&'static [&'static str]),
+    /// The tests that match the first list and not the second.
+    OnlyExcept(&'static [&'static str], &'static [&'static str]),
+    /// The tests that match none of the lists.
+    Except(&'static [&'static [&'static str]]),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Environment {
+    /// Several tests at a time, with temporary files in memory.
+    Parallel,
+    /// One test at a time, on the disk.
+    Serial,
+    /// One test at a time, with a Docker engine.
+    Docker,
+    /// With binaries for arm64, and QEMU.
+    Arm64,
+}
+
+impl Step {
+    pub(super) fn title(&self) -> String {
+        match self {
+            Self::Check(title, _) => (*title).to_owned(),
+            Self::Tests(Tests { target: Some(target), .. }) => format!("--test {target}"),
+            Self::Tests(_) => "cargo test".to_owned(),
+        }
+    }
+
+    /// Whether the step runs with these test names and options. A name also selects a check.
+    pub(super) fn is_selected(&self, arguments: &[&str]) -> Result<bool, String> {
+        let names = names(arguments);
+        Ok(match self {
+            Self::Check(..) if arguments.contains(&"--list") => false,
+            _ if names.is_empty() => true,
+            Self::Check(title, _) => names.iter().any(|name| title.contains(name)),
+            Self::Tests(tests) => tests.list(arguments)?.iter().any(|it| tests.filter.admits(it)),
+        })
+    }
+}
+
+impl Tests {
+    pub(super) fn run(&self, tools: &str, arguments: &[&str]) -> Result<(), String> {
+        let mut command = self.command();
+        command.env(harness::SUITE_TOOLS, tools);
+        if let Filter::All = self.filter {
+            command.args(arguments);
+        } else {
+            self.filter.check(&self.list(&[])?)?;
+            let mut tests = self.list(arguments)?;
+            tests.retain(|name| self.filter.admits(name));
+            if tests.is_empty() {
+                return Err(format!("{} leaves no test", arguments.join(" ")));
+            }
+            command.args(arguments.iter().filter(|word| **word != "--exact"));
+            command.arg("--exact").args(tests);
+        }
+        let Some((binaries, environment)) = self.server else { return in_parallel(&mut command) };
+        let directory = match env::var_os("ETCDD_BIN") {
+            Some(server) => std::path::Path::new(&server).with_file_name(""),
+            None => {
+                let directory = binaries.build()?;
+                command.env("ETCDD_BIN", directory.join("etcdd"));
+                directory
+            }
+        };
+        match environment {
+            Environment::Parallel => in_parallel(&mut command),
+            Environment::Serial => finish(command.env("RUST_TEST_THREADS", "1")),
+            Environment::Docker => in_docker(command.env("RUST_TEST_THREADS", "1"), &directory),
+            Environment::Arm64 => {
+                with_emulator(&mut command, &["--arch=arm64", "--profile=dev"].map(String::from))
+            }
+        }
+    }
+
+    fn command(&self) -> Command {
+        let mut command = self.selection.cargo("test --no-fail-fast");
+        command.args(self.target.map(|target| format!("--test={target}"))).arg("--");
+        command
+    }
+
+    /// The names of the tests that these arguments select, in any suite.
+    fn list(&self, arguments: &[&str]) -> Result<Vec<String>, String> {
+        let arguments = arguments.iter().filter(|word| **word != "--list");
+        let listed = output(self.command().arg("--list").args(arguments))?;
+        Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(From::from).collect())
+    }
+}
+
+impl Filter {
+    pub(crate) fn admits(self, test: &str) -> bool {
+        let matches = |patterns: &[&str]| patterns.iter().any(|pattern| test.contains(pattern));
+        match self {
+            Self::All => true,
+            Self::Only(patterns) => matches(patterns),
+            Self::OnlyExcept(patterns, excluded) => matches(patterns) && !matches(excluded),
+            Self::Except(lists) => !lists.iter().copied().any(matches),
+        }
+    }
+
+    /// Fails if a pattern matches nothing, so that a renamed test cannot leave a suite unnoticed.
+    fn check(self, tests: &[String]) -> Result<(), String> {
+        let (Self::Only(patterns) | Self::OnlyExcept(patterns, _)) = self else { return Ok(()) };
+        match patterns.iter().find(|pattern| !tests.iter().any(|test| test.contains(**pattern))) {
+            Some(stale) => Err(format!("no test matches {stale} in xtask/src/test/suites.rs")),
+            None => Ok(()),
+        }
+    }
+}
+
+fn in_parallel(command: &mut Command) -> Result<(), String> {
+    let scratch = Scratch::new();
+    command.envs(scratch.iter().map(|scratch| ("TMPDIR", scratch.path())));
+    if env::var_os("RUST_TEST_THREADS").is_none() {
+        // The tests often wait for timers.
+        let threads = available_parallelism().map_or(1, usize::from) + 2;
+        command.env("RUST_TEST_THREADS", threads.to_string());
+    }
+    finish(command)
+}
+
+/// The test names among the arguments of a test executable.
+fn names<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
+    const WITH_VALUE: [&str; 5] = ["--color", "--format", "--logfile", "--skip", "--test-threads"];
+    let pairs = [""].iter().chain(arguments).zip(arguments);
+    let names =
+        pairs.filter(|(before, word)| !WITH_VALUE.contains(before) && !word.starts_with('-'));
+    names.map(|(_, name)| *name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Filter, Step};
+
+    #[test]
+    fn a_pattern_without_a_test_is_an_error() {
+        let tests = ["leases::expire".to_owned()];
+        assert_eq!(Filter::Only(&["leases::"]).check(&tests), Ok(()));
+        assert!(Filter::Only(&["leases::", "renamed"]).check(&tests).is_err());
+    }
+
+    #[test]
+    fn a_name_leaves_out_a_check_and_an_option_does_not() {
+        let check = Step::Check("nemesis", || Ok(()));
+        assert_eq!(check.is_selected(&["--nocapture", "--test-threads", "1"]), Ok(true));
+        assert_eq!(check.is_selected(&["nemesis"]), Ok(true));
+        assert_eq!(check.is_selected(&["--exact", "lease"]), Ok(false));
+    }
+}

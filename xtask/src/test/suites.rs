@@ -1,0 +1,270 @@
+//! The test suites. Each ends within 30 minutes on two cores, and `cargo xtask tidy` checks that
+//! they cover every test.
+
+use std::process::Command;
+
+use super::step::Environment::{self, Arm64, Docker, Parallel, Serial};
+use super::step::Filter::{self, All, Except, Only, OnlyExcept};
+use super::step::Step::{self, Check};
+use super::step::Tests;
+use crate::build::{cargo, finish, target};
+use crate::selection::Binaries::{self, AllComponents, Debug, Release};
+use crate::selection::Selection;
+use crate::{features, nemesis, sim};
+
+pub(crate) struct Suite {
+    pub(crate) name: &'static str,
+    pub(super) about: &'static str,
+    /// The arguments for `integration/setup`.
+    pub(super) tools: &'static str,
+    pub(crate) steps: &'static [Step],
+}
+
+/// Black-box tests that need a server with optional components.
+const COMPONENTS: &[&str] = &[
+    "_rocksdb",
+    "_redb",
+    "over_quic",
+    "with_raftrs",
+    "optional_engines",
+    "engine_in_memory",
+    "google_and_azure",
+];
+
+/// Black-box tests with third-party software.
+const ECOSYSTEM: &[&str] = &[
+    "clients::",
+    "console::browser::",
+    "backup::s3::",
+    "networks::",
+    "patroni::",
+    "prometheus::",
+    "turns::",
+    "::go_",
+    "::java_",
+    "::python_",
+    "::pprof_",
+    "the_gateway_works_over_tls",
+];
+
+/// Black-box tests that cut the power, exhaust resources or kill members at random.
+const CHAOS: &[&str] = &["cgroups::", "chaos::", "disk_full::", "floods::", "power_cuts::"];
+
+/// Container tests of what a release ships.
+const PACKAGING: &[&str] = &["compose::", "dockerfile::", "packages::"];
+
+/// Black-box tests of compatibility with released versions.
+const CI_BLACKBOX: &[&str] = &["released::", "release_0_1_3"];
+
+/// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
+const NOT_IN_CI: &[&str] = &["a_journal", "an_open_cluster", "equal_states"];
+
+pub(crate) const SUITES: &[Suite] = &[
+    Suite {
+        name: "default",
+        about: "plain `cargo test`: unit, contract and smoke tests of the default components",
+        tools: "",
+        steps: &[crates(Selection::DEFAULT, None)],
+    },
+    Suite {
+        name: "ci",
+        about: "the black-box tests and simulations that every change must pass",
+        tools: "client-nemesis etcd-3.5.1 etcd-3.7 iproute2",
+        steps: &[
+            integration("differential", Except(&[NOT_IN_CI]), Debug, Parallel),
+            integration("blackbox", OnlyExcept(CI_BLACKBOX, NOT_IN_CI), Debug, Parallel),
+            integration("migration", Only(&["members_of_etcd_3_7"]), Debug, Parallel),
+            crates(Selection::DRIVERS, Some("sim")),
+            Check("nemesis", || nemesis(Debug, "108,374")),
+            crates(Selection::XTASK, None),
+        ],
+    },
+    Suite {
+        name: "blackbox",
+        about: "the release build in clusters, with upgrades from every release",
+        tools: "etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 openssl pgbouncer postgresql",
+        steps: &[integration(
+            "blackbox",
+            Except(&[COMPONENTS, ECOSYSTEM, CHAOS]),
+            Release,
+            Parallel,
+        )],
+    },
+    Suite {
+        name: "differential",
+        about: "responses, etcdctl output and WAL files compared with etcd's",
+        tools: "etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 postgresql",
+        steps: &[
+            integration("differential", All, Release, Parallel),
+            integration("etcdctl", All, Release, Parallel),
+            crates(Selection::DEFAULT, Some("genuine")),
+        ],
+    },
+    Suite {
+        name: "ecosystem",
+        about: "client libraries, Patroni, Prometheus, PostgreSQL, S3, proxies and the browser",
+        tools: "chromium client-go client-rust etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 java node \
+            openssl pgbouncer playwright postgresql pprof prometheus proxies python python-for-s3 \
+            python-over-json seaweedfs",
+        steps: &[
+            integration("blackbox", OnlyExcept(ECOSYSTEM, COMPONENTS), Release, Parallel),
+            crates(Selection::DEFAULT, Some("postgres")),
+        ],
+    },
+    Suite {
+        name: "chaos",
+        about: "power cuts, full disks, floods and the nemesis",
+        tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2 postgresql",
+        steps: &[
+            crates(Selection::DEFAULT, Some("disk_faults")),
+            integration("blackbox", OnlyExcept(CHAOS, COMPONENTS), Release, Parallel),
+            Check("nemesis", || nemesis(Release, "9,108,237,282,304,374")),
+        ],
+    },
+    Suite {
+        name: "simulator",
+        about: "thousands of simulated clusters, and planted bugs",
+        tools: "",
+        steps: &[crates(Selection::SIMULATOR, None), Check("simulations", simulations)],
+    },
+    Suite {
+        name: "components",
+        about: "RocksDB, sled, fjall, redb, QUIC, raft-rs, embedding and the fuzz targets",
+        tools: "client-nemesis compilers etcd-3.4.23 etcd-3.5.1 etcd-3.7 iproute2 postgresql \
+            python-for-s3 x509",
+        steps: &[
+            crates(Selection::COMPONENTS, None),
+            integration("blackbox", Only(COMPONENTS), AllComponents, Parallel),
+            Check("nemesis", || nemesis(AllComponents, "7,221,239,274,375")),
+        ],
+    },
+    Suite {
+        name: "features",
+        about: "feature combinations, the custom server and the API documentation",
+        tools: "compilers",
+        steps: &[
+            Check("feature combinations", features::check_extremes),
+            Check("proto without std", || finish(&mut cargo("check --package=etcdd-proto"))),
+            Check("custom server", custom_server),
+            Check("documentation", documentation),
+        ],
+    },
+    Suite {
+        name: "load",
+        about: "the load generator, per-request budgets and a simulated Kubernetes load",
+        tools: "etcd-3.5.1 strace",
+        steps: &[
+            crates(Selection::TOOLS, None),
+            Check("budgets", || load(&["budgets"])),
+            Check("control plane", control_plane),
+            Check("PGO training", || load(&["train", "--quick"])),
+        ],
+    },
+    Suite {
+        name: "migration",
+        about: "live migrations from each version of etcd and back, and from kine",
+        tools: "etcd-3.4.23 etcd-3.5 etcd-3.5.1 etcd-3.6 etcd-3.7 kine-0.17.8 postgresql",
+        steps: &[integration("migration", All, Release, Serial)],
+    },
+    Suite {
+        name: "packaging",
+        about: "the archive, packages, compose files, Dockerfile, licenses and workflows",
+        tools: "builder containers debian etcd-3.5.1 linters postgresql",
+        steps: &[
+            Check("licenses and workflows", linters),
+            integration("packaging", All, Release, Parallel),
+            integration("containers", Only(PACKAGING), Release, Docker),
+        ],
+    },
+    Suite {
+        name: "containers",
+        about: "partitions and kills in Docker, with each component and with the autopilot",
+        tools: "containers debian etcd-3.5.1",
+        steps: &[integration("containers", Except(&[PACKAGING]), AllComponents, Docker)],
+    },
+    Suite {
+        name: "kubernetes",
+        about: "kubeadm, real API servers and the Helm chart",
+        tools: "etcd-3.6 kubernetes postgresql",
+        steps: &[integration("kubernetes", All, Release, Serial)],
+    },
+    Suite {
+        name: "arm64",
+        about: "a cluster with one arm64 member under QEMU",
+        tools: "etcd-3.5.1",
+        steps: &[integration("platforms", All, Debug, Arm64)],
+    },
+];
+
+/// Tests that start no separately built server.
+const fn crates(selection: Selection, target: Option<&'static str>) -> Step {
+    Step::Tests(Tests { selection, target, filter: All, server: None })
+}
+
+/// Tests in `integration/tests`.
+const fn integration(
+    target: &'static str,
+    filter: Filter,
+    binaries: Binaries,
+    environment: Environment,
+) -> Step {
+    let (target, server) = (Some(target), Some((binaries, environment)));
+    Step::Tests(Tests { selection: Selection::DRIVERS, target, filter, server })
+}
+
+/// Together, the seeds of all suites have most kinds of setups, faults and operator steps.
+fn nemesis(binaries: Binaries, seeds: &str) -> Result<(), String> {
+    nemesis::play(binaries, &["--rounds=2", "--jobs=2", "--seeds", seeds])
+}
+
+/// The seeds are fixed, so that only a change of the code can cause a failure.
+fn simulations() -> Result<(), String> {
+    let runs = [
+        "--first 1 --runs 2000",
+        "--first 1 --runs 400 --consensus raftrs",
+        "--first 1 --runs 400 --consensus either",
+        "--first 1 --runs 400 --consensus journal",
+        "--first 1 --runs 100 --autopilot --events 6000",
+        "planted",
+    ];
+    runs.iter().try_for_each(|run| sim::run(&Vec::from_iter(run.split(' ').map(String::from))))
+}
+
+/// `integration/custom` is outside the workspace, like a user's project.
+fn custom_server() -> Result<(), String> {
+    let project = "--locked --manifest-path=integration/custom/Cargo.toml";
+    for command in
+        [format!("clippy {project} --all-targets -- -D warnings"), format!("test {project}")]
+    {
+        finish(cargo(&command).env("CARGO_TARGET_DIR", target()?))?;
+    }
+    Ok(())
+}
+
+fn documentation() -> Result<(), String> {
+    let command = "doc --config=.cargo/no-cxx.toml --workspace --no-deps --document-private-items";
+    finish(cargo(command).env("RUSTDOCFLAGS", "-D warnings"))
+}
+
+/// Runs the load generator on the unoptimized server, for which the budgets are recorded.
+fn load(arguments: &[&str]) -> Result<(), String> {
+    let directory = Debug.build()?;
+    finish(&mut Selection::TOOLS.cargo("build --bins --test=floor"))?;
+    finish(Command::new(directory.join("etcdd-load")).args(arguments))
+}
+
+/// Checks events, writes, leases and hashes while a member restarts and history is compacted.
+fn control_plane() -> Result<(), String> {
+    let output = format!("--output={}", target()?.join("bench/kubernetes").display());
+    load(&["kubernetes", &output, "--reference=none", "--minutes=2", "--updates-per-second=100"])
+}
+
+fn linters() -> Result<(), String> {
+    let tool = |path: &str| Command::new(harness::tools_folder().join(path));
+    let checks =
+        ["--locked", "--workspace", "--log-level=error", "check", "bans", "licenses", "sources"];
+    finish(tool("cargo-deny/bin/cargo-deny").args(checks))?;
+    let workflows =
+        ["ci", "release", "suites", "test"].map(|name| format!(".github/workflows/{name}.yml"));
+    finish(tool("actionlint/actionlint").args(workflows))
+}

@@ -1,0 +1,34 @@
+//! The default members are the binaries and exactly the crates in them. With fewer, `cargo test`
+//! would miss tests. With more, `cargo build` would be slower, or add features to the binaries.
+
+use std::collections::BTreeSet;
+
+use super::{Complaint, workspace::Workspace};
+use crate::build::{cargo, output};
+
+pub(super) fn check(_: &Workspace) -> Vec<Complaint> {
+    let problems = extra_builds().unwrap_or_else(|error| vec![error]);
+    problems.into_iter().map(|what| Complaint::new("Cargo.toml", what)).collect()
+}
+
+/// `suites` reports a missing member, because no suite runs its tests.
+fn extra_builds() -> Result<Vec<String>, String> {
+    let (built, needed) = (features("")?, features("-p etcdd -p etcdd-etcdctl -p etcdd-etcdutl")?);
+    let describe = |extra| format!("default-members adds {extra} to `cargo build`");
+    Ok(built.difference(&needed).map(describe).collect())
+}
+
+/// Each crate that a build of these packages compiles, and each of its features.
+fn features(packages: &str) -> Result<BTreeSet<String>, String> {
+    let mut tree = cargo(&format!("tree --edges=no-dev --prefix=none {packages}"));
+    let mut found = BTreeSet::new();
+    for line in output(tree.arg("--format={p}|{f}"))?.lines() {
+        let Some((package, features)) = line.trim_end_matches(" (*)").split_once('|') else {
+            continue;
+        };
+        found.insert(package.to_owned());
+        let features = features.split(',').filter(|feature| !["", "default"].contains(feature));
+        found.extend(features.map(|feature| format!("the {feature} feature of {package}")));
+    }
+    Ok(found)
+}
