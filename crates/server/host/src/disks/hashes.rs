@@ -149,7 +149,12 @@ impl CompactionHashes {
             // If the member has ended, the scan may have stopped early, and the hash is wrong.
             if !shutdown.has_stopped() {
                 match hashed {
-                    Ok(Ok(hashed)) => drop(hash.send(Some(Hashed::from(hashed)))),
+                    Ok(Ok(hashed)) => {
+                        // A client that receives this hash may compact again at once, and that
+                        // compaction needs the permit.
+                        drop(permit);
+                        hash.send_replace(Some(Hashed::from(hashed)));
+                    }
                     // The revision was compacted just now, so it can be read.
                     Ok(Err(refusal)) => {
                         tracing::warn!("error" = %refusal, "failed to hash a compaction")
@@ -157,7 +162,6 @@ impl CompactionHashes {
                     Err(reason) => shutdown.stop(reason),
                 }
             }
-            drop(permit);
         });
         true
     }
