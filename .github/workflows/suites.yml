@@ -19,6 +19,7 @@ jobs:
           - default
           - ci
           - blackbox
+          - upgrades
           - differential
           - ecosystem
           - chaos

@@ -18,7 +18,7 @@ jobs:
     # privileges and temporary directories that are not on the container's overlay.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init --volume /tmp --volume /var/tmp
+      options: --privileged --init --shm-size 2g --volume /tmp --volume /var/tmp
       volumes:
         - /usr/local/lib/android:/unused/android
         - /usr/share/dotnet:/unused/dotnet
@@ -49,4 +49,12 @@ jobs:
           apt-get install -qq -y python3-pip python3-venv
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # Docker, the kubelet and the memory limit test create cgroups. A cgroup can only delegate its
+      # controllers while it has no processes of its own.
+      - name: Delegate the cgroup controllers
+        run: |
+          cd /sys/fs/cgroup
+          mkdir job
+          while read -r process; do echo "$process" > job/cgroup.procs; done < cgroup.procs
+          echo +cpu +cpuset +hugetlb +io +memory +pids > cgroup.subtree_control
       - run: ${{ inputs.command }}

@@ -18,7 +18,7 @@ usage: cargo xtask test [SUITE... | all] [NAME...] [OPTION...] [-- TEST OPTION..
 
 Runs the suites, or only their tests with NAME in the name. Each suite installs its own tools.
 
-  --all-parts           run default, blackbox, differential, ecosystem, components and features
+  --all-parts           run all suites except migration, containers, kubernetes and arm64
   --no-system-packages  fail instead of installing a system package
 
 Suites:";
@@ -26,8 +26,8 @@ Suites:";
 /// The suites in which a test name is looked up if no suite is named.
 const SEARCHED: [&str; 5] = ["default", "blackbox", "differential", "ecosystem", "chaos"];
 
-const ALL_PARTS: [&str; 6] =
-    ["default", "blackbox", "differential", "ecosystem", "components", "features"];
+/// The suites that `--all-parts` leaves out.
+const ON_DEMAND: [&str; 4] = ["migration", "containers", "kubernetes", "arm64"];
 
 const NO_SYSTEM_PACKAGES: &str = "--no-system-packages";
 
@@ -58,9 +58,12 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     if !request.has_cargo_flags {
         return request.run();
     }
-    let selection = if arguments.contains(&"--all-parts") {
-        install("compilers")?;
-        "--features=parts"
+    finish(&mut Command::new("integration/setup"))?;
+    // The whole `blackbox` target needs every component.
+    let needs_all = |word: &&str| *word == "--all-parts" || word.ends_with("blackbox");
+    let selection = if arguments.iter().any(needs_all) {
+        install("compilers java seaweedfs")?;
+        "--features=parts,azure,gcs"
     } else {
         "--features=parts-in-rust --exclude=*-rocksdb --exclude=etcdd-parts-bench"
     };
@@ -84,6 +87,9 @@ impl<'a> Request<'a> {
                     return Err(format!("unknown option {word}: put test options after --"));
                 }
                 _ if word.starts_with('-') => request.has_cargo_flags = true,
+                _ if named.is_empty() && !names_suites && resembles_a_suite(word) => {
+                    return Err(format!("no suite is named {word}; --help lists the suites"));
+                }
                 _ if named.is_empty() || request.has_cargo_flags => {
                     request.test_arguments.push(word)
                 }
@@ -94,7 +100,8 @@ impl<'a> Request<'a> {
             }
         }
         if has_all_parts {
-            request.suites.extend(ALL_PARTS);
+            let names = SUITES.iter().map(|suite| suite.name);
+            request.suites.extend(names.filter(|name| !ON_DEMAND.contains(name)));
         } else if !names_suites {
             let count = if request.test_arguments.is_empty() { 1 } else { SEARCHED.len() };
             request.suites.extend(&SEARCHED[..count]);
@@ -104,6 +111,7 @@ impl<'a> Request<'a> {
     }
 
     fn run(&self) -> Result<(), String> {
+        println!("suites: {}; test arguments: {:?}", self.suites.join(", "), self.test_arguments);
         let (mut summary, mut failed) = (String::new(), Vec::new());
         for suite in SUITES.iter().filter(|suite| self.suites.contains(&suite.name)) {
             for (title, seconds, result) in self.run_suite(suite) {
@@ -145,9 +153,16 @@ impl<'a> Request<'a> {
     }
 }
 
+/// Whether a word is a suite's name with the wrong number or a hyphen, such as `feature`. As a test
+/// name, it would run a few unrelated tests and pass.
+fn resembles_a_suite(word: &str) -> bool {
+    let stem = |name: &str| name.trim_end_matches('s').replace('-', "");
+    SUITES.iter().any(|suite| stem(suite.name) == stem(word))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{ALL_PARTS, Request, SEARCHED, SUITES};
+    use super::{ON_DEMAND, Request, SEARCHED, SUITES};
 
     fn parse(line: &str) -> Request<'_> {
         Request::parse(&Vec::from_iter(line.split_whitespace())).expect(line)
@@ -157,12 +172,13 @@ mod tests {
     fn words_select_suites_and_tests() {
         assert_eq!(parse("").suites, ["default"]);
         assert_eq!(parse("all").suites.len(), SUITES.len());
-        assert_eq!(parse("--all-parts").suites, ALL_PARTS);
+        assert_eq!(parse("--all-parts").suites.len(), SUITES.len() - ON_DEMAND.len());
         assert_eq!(parse("lease").suites, SEARCHED);
+        assert!(Request::parse(&["feature"]).is_err());
         let request = parse("blackbox lease --no-fail-fast -- --skip chaos");
         assert_eq!(request.suites, ["blackbox"]);
         assert_eq!(request.test_arguments, ["lease", "--skip", "chaos"]);
-        assert!(ALL_PARTS.iter().chain(&SEARCHED).all(|name| parse(name).suites == [*name]));
+        assert!(SEARCHED.iter().all(|name| parse(name).suites == [*name]));
     }
 
     #[test]

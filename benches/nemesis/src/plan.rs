@@ -24,7 +24,7 @@ pub(crate) enum Kind {
     Autopilot,
     /// All founders but one run etcd.
     BesideEtcd,
-    /// All founders but one run the last release.
+    /// All founders but one run an earlier release.
     BesideRelease,
     /// All members run etcd, for comparison.
     Etcd,

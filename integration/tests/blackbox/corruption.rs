@@ -1,8 +1,6 @@
 //! The corruption checks raise no alarm in an intact cluster.
 
-use integration::{
-    Cluster, Missing, PATIENCE, Release, Server, eventually, repeat_if_spoiled, skip,
-};
+use integration::{Cluster, PATIENCE, Release, Server, eventually, repeat_if_spoiled};
 
 const CHECKS: [&str; 3] = [
     "--corrupt-check-time=5ms",
@@ -12,11 +10,14 @@ const CHECKS: [&str; 3] = [
 
 #[test]
 fn compactions_restarts_and_older_members_raise_no_alarm() {
-    let Some(former) = Server::of_release(Release::V0_1_0) else { return skip(Missing::Release) };
+    let former = Server::of_release(Release::V0_1_0);
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &CHECKS);
     cluster.members[2].replace_program(&former);
     CHECKS.iter().for_each(|flag| cluster.members[2].remove_flags(flag));
-    // The third member must not lead, because an older one would check nothing.
+    cluster.start_all();
+    // The third member must not lead, because an older one would check nothing. It gets the long
+    // timeout only after it has joined: that timeout also delays the retry of a lost proposal.
+    cluster.terminate(2);
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());
     cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());
     cluster.start_all();

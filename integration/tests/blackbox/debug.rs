@@ -78,7 +78,7 @@ fn pprof_reads_profiles_of_a_working_member() {
 fn pprof_reads_profiles_of_threads() {
     let mut cluster = Cluster::start_with(1, &["--enable-pprof"]);
     for (profile, texts) in [
-        ("goroutine", ["Type: goroutine", "thread clients-0", "listen::"]),
+        ("goroutine", ["Type: goroutine", "thread clients-0", "backend_lsm::"]),
         ("threadcreate", ["Type: threadcreate", "thread clients-0", "thread etcdd"]),
         ("block", ["Type: delay", "thread clients-0", "epoll_"]),
     ] {

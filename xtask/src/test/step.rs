@@ -24,7 +24,7 @@ pub(crate) struct Tests {
     pub(crate) server: Option<(Binaries, Environment)>,
 }
 
-/// Divides a target among suites, by substrings of the test names.
+/// Divides a target among suites, by substrings of the test names. `^` is the start of a name.
 #[derive(Clone, Copy)]
 pub(crate) enum Filter {
     All,
@@ -61,7 +61,8 @@ impl Step {
         let names = names(arguments);
         Ok(match self {
             Self::Check(..) if arguments.contains(&"--list") => false,
-            _ if names.is_empty() => true,
+            Self::Check(..) if names.is_empty() => true,
+            _ if arguments.is_empty() => true,
             Self::Check(title, _) => names.iter().any(|name| title.contains(name)),
             Self::Tests(tests) => tests.list(arguments)?.iter().any(|it| tests.filter.admits(it)),
         })
@@ -78,9 +79,8 @@ impl Tests {
             self.filter.check(&self.list(&[])?)?;
             let mut tests = self.list(arguments)?;
             tests.retain(|name| self.filter.admits(name));
-            if tests.is_empty() {
-                return Err(format!("{} leaves no test", arguments.join(" ")));
-            }
+            // Without names, the executable would run the tests of all suites.
+            assert!(!tests.is_empty(), "a selected step has tests");
             command.args(arguments.iter().filter(|word| **word != "--exact"));
             command.arg("--exact").args(tests);
         }
@@ -119,7 +119,7 @@ impl Tests {
 
 impl Filter {
     pub(crate) fn admits(self, test: &str) -> bool {
-        let matches = |patterns: &[&str]| patterns.iter().any(|pattern| test.contains(pattern));
+        let matches = |patterns: &[&str]| patterns.iter().any(|pattern| is_match(test, pattern));
         match self {
             Self::All => true,
             Self::Only(patterns) => matches(patterns),
@@ -131,11 +131,15 @@ impl Filter {
     /// Fails if a pattern matches nothing, so that a renamed test cannot leave a suite unnoticed.
     fn check(self, tests: &[String]) -> Result<(), String> {
         let (Self::Only(patterns) | Self::OnlyExcept(patterns, _)) = self else { return Ok(()) };
-        match patterns.iter().find(|pattern| !tests.iter().any(|test| test.contains(**pattern))) {
+        match patterns.iter().find(|pattern| !tests.iter().any(|test| is_match(test, pattern))) {
             Some(stale) => Err(format!("no test matches {stale} in xtask/src/test/suites.rs")),
             None => Ok(()),
         }
     }
+}
+
+fn is_match(test: &str, pattern: &str) -> bool {
+    format!("^{test}").contains(pattern)
 }
 
 fn in_parallel(command: &mut Command) -> Result<(), String> {

@@ -1,5 +1,5 @@
-//! The test suites. Each ends within 30 minutes on two cores, and `cargo xtask tidy` checks that
-//! they cover every test.
+//! The test suites. Each must end within 30 minutes on two cores, and `cargo xtask tidy` checks
+//! that they cover every test.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use super::step::Environment::{self, Arm64, Docker, Parallel, Serial};
 use super::step::Filter::{self, All, Except, Only, OnlyExcept};
 use super::step::Step::{self, Check};
 use super::step::Tests;
-use crate::build::{cargo, finish, target};
+use crate::build::{cargo, failed, finish, target, top};
 use crate::selection::Binaries::{self, AllComponents, Debug, Release};
 use crate::selection::Selection;
 use crate::{features, nemesis, sim};
@@ -36,7 +36,7 @@ const ECOSYSTEM: &[&str] = &[
     "clients::",
     "console::browser::",
     "backup::s3::",
-    "networks::",
+    "^networks::",
     "patroni::",
     "prometheus::",
     "turns::",
@@ -49,6 +49,9 @@ const ECOSYSTEM: &[&str] = &[
 
 /// Black-box tests that cut the power, exhaust resources or kill members at random.
 const CHAOS: &[&str] = &["cgroups::", "chaos::", "disk_full::", "floods::", "power_cuts::"];
+
+/// Black-box tests that run earlier releases. Building those takes minutes each.
+const UPGRADES: &[&str] = &["^upgrade::", "older_members", "release_0_1_", "the_last_release"];
 
 /// Container tests of what a release ships.
 const PACKAGING: &[&str] = &["compose::", "dockerfile::", "packages::"];
@@ -81,14 +84,23 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "blackbox",
-        about: "the release build in clusters, with upgrades from every release",
+        about: "the release build in real clusters",
         tools: "etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 openssl pgbouncer postgresql",
         steps: &[integration(
             "blackbox",
-            Except(&[COMPONENTS, ECOSYSTEM, CHAOS]),
+            Except(&[COMPONENTS, ECOSYSTEM, CHAOS, UPGRADES]),
             Release,
             Parallel,
         )],
+    },
+    Suite {
+        name: "upgrades",
+        about: "rolling upgrades from every release, and clusters with older members",
+        tools: "client-nemesis etcd-3.5.1 etcd-3.7 iproute2",
+        steps: &[
+            integration("blackbox", Only(UPGRADES), Debug, Parallel),
+            Check("nemesis", || nemesis(Debug, "304")),
+        ],
     },
     Suite {
         name: "differential",
@@ -118,7 +130,7 @@ pub(crate) const SUITES: &[Suite] = &[
         steps: &[
             crates(Selection::DEFAULT, Some("disk_faults")),
             integration("blackbox", OnlyExcept(CHAOS, COMPONENTS), Release, Parallel),
-            Check("nemesis", || nemesis(Release, "9,108,237,282,304,374")),
+            Check("nemesis", || nemesis(Release, "9,108,237,282,374")),
         ],
     },
     Suite {
@@ -264,7 +276,8 @@ fn linters() -> Result<(), String> {
     let checks =
         ["--locked", "--workspace", "--log-level=error", "check", "bans", "licenses", "sources"];
     finish(tool("cargo-deny/bin/cargo-deny").args(checks))?;
-    let workflows =
-        ["ci", "release", "suites", "test"].map(|name| format!(".github/workflows/{name}.yml"));
-    finish(tool("actionlint/actionlint").args(workflows))
+    let directory = top().join(".github/workflows");
+    let entries = directory.read_dir().and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let entries = entries.map_err(|error| failed("reading", &directory, &error))?;
+    finish(tool("actionlint/actionlint").args(entries.iter().map(|entry| entry.path())))
 }

@@ -4,6 +4,7 @@ use cargo_metadata::Target;
 
 use super::{Complaint, source::Source, workspace::Workspace};
 use crate::build::{metadata, read, top};
+use crate::selection::Selection;
 use crate::test::step::{Filter, Step};
 use crate::test::suites::SUITES;
 
@@ -17,7 +18,12 @@ fn complaints(workspace: &Workspace) -> Result<Vec<Complaint>, String> {
     let (metadata, mut complaints) = (metadata()?, Vec::new());
     for package in &metadata.packages {
         for target in &package.targets {
-            let mut problems = check_flags(target, &sources(workspace, target));
+            let sources = sources(workspace, target);
+            let mut problems = check_flags(target, &sources);
+            let gets_parts = Selection::COMPONENTS.packages().any(|name| *package.name == *name);
+            if !gets_parts && sources.iter().any(|source| has_tests_for_parts(source)) {
+                problems.push("add it to COMPONENTS in xtask/src/selection.rs".into());
+            }
             let has_tests = target.is_test() || target.test || target.doctest;
             if has_tests && !is_complete(&filters(&package.name, target)) {
                 problems.push("no suite runs all its tests: see xtask/src/test/suites.rs".into());
@@ -97,6 +103,12 @@ fn check_flags(target: &Target, sources: &[&Source]) -> Vec<String> {
         problems.push(format!("set `doctest = {has_doctests}` in its manifest"));
     }
     problems
+}
+
+/// Whether a test is only compiled with the optional components.
+fn has_tests_for_parts(source: &Source) -> bool {
+    let is_gate = |line: &str| line.trim().starts_with("#[cfg(feature = \"parts");
+    source.text.lines().zip(1..).any(|(line, number)| is_gate(line) && source.is_test(number))
 }
 
 /// An indented `#[test]` does not count, because it can be in a macro for other crates.

@@ -27,7 +27,10 @@ impl Silent {
             SocketAddr::V6(_) => TcpSocket::new_v6(),
         };
         let socket = socket.expect("a socket can be made");
-        socket.bind(address).ok()?;
+        match socket.bind(address) {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => return None,
+            bound => bound.expect("the loopback interface has IPv4 and IPv6"),
+        }
         let listener = socket.listen(0).expect("a bound socket can listen");
         let waiting = TcpStream::connect(address).await.expect("the queue has one place");
         Some(Self { _listener: listener, _waiting: waiting })
