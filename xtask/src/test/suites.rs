@@ -96,7 +96,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "upgrades",
         about: "rolling upgrades from every release, and clusters with older members",
-        tools: "client-nemesis etcd-3.5.1 etcd-3.7 iproute2",
+        tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2",
         steps: &[
             integration("blackbox", Only(UPGRADES), Debug, Parallel),
             Check("nemesis", || nemesis(Debug, "304")),
