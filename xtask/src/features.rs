@@ -1,8 +1,8 @@
 //! `cargo xtask features`: checks that the programs compile with each feature alone, with the
 //! default ones, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`, prints
 //! their sizes, and runs them. `--check` and `--sizes` each run one of these steps. `--quick` is
-//! the short form of `--check` for the `features` suite: it
-//! checks only none, all, and the smallest programs.
+//! the short form of `--check` for the `features` suite: it checks only none, all, and the smallest
+//! programs.
 //!
 //! This task also checks that no package of the workspace adds parts to the defaults.
 

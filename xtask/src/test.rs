@@ -153,8 +153,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Whether a word is a suite's name with the wrong number or a hyphen, such as `feature`. As a test
-/// name, it would run a few unrelated tests and pass.
+/// Whether a word differs from a suite's name only by a hyphen or a final `s`, such as `feature`.
+/// As a test name, it would run a few unrelated tests and pass.
 fn resembles_a_suite(word: &str) -> bool {
     let stem = |name: &str| name.trim_end_matches('s').replace('-', "");
     SUITES.iter().any(|suite| stem(suite.name) == stem(word))
