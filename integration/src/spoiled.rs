@@ -1,4 +1,4 @@
-//! Repeats a test that a stalled machine has spoiled.
+//! Repeats a test that a stall or a network change of the machine has spoiled.
 
 use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
@@ -10,6 +10,10 @@ pub const LEASE_EXPIRED: &str = "the renewed lease has expired";
 
 /// A test fails with this text if its expectation holds only for the leader that it has chosen.
 pub const OTHER_LEADER: &str = "another member may lead";
+
+/// Chromium aborts its requests, even on loopback, when any network interface changes. Starting a
+/// container does that. The server cannot cause this error.
+const NETWORK_CHANGED: &str = "net::ERR_NETWORK_CHANGED";
 
 /// The errors of a request that an election has interrupted.
 const INTERRUPTED: [&str; 4] =
@@ -24,8 +28,8 @@ thread_local! {
 }
 
 /// Runs a test that starts its own cluster on this thread. The test is repeated if it fails with
-/// [`LEASE_EXPIRED`], or if an [unplanned election](crate::Cluster::had_unplanned_election)
-/// explains its failure.
+/// [`LEASE_EXPIRED`], if the browser saw a network change, or if an
+/// [unplanned election](crate::Cluster::had_unplanned_election) explains its failure.
 ///
 /// # Panics
 ///
@@ -38,10 +42,11 @@ pub fn repeat_if_spoiled<T>(test: impl Fn() -> T) -> T {
             Err(failure) => failure,
         };
         let text = failure.downcast_ref::<String>().map_or("", String::as_str);
-        if !(text.contains(LEASE_EXPIRED) || HAD_ELECTION.get() && follows_election(text)) {
+        let names_cause = text.contains(LEASE_EXPIRED) || text.contains(NETWORK_CHANGED);
+        if !(names_cause || HAD_ELECTION.get() && follows_election(text)) {
             panic::resume_unwind(failure);
         }
-        eprintln!("an election or an expiry has spoiled attempt {attempt}");
+        eprintln!("an election, an expiry or a network change has spoiled attempt {attempt}");
     }
     test()
 }
@@ -75,5 +80,11 @@ mod tests {
         assert_eq!(attempts("etcdserver: leader changed"), ATTEMPTS_MAX);
         assert_eq!(attempts("3 acknowledged writes are lost"), 1);
         assert_eq!(attempts("a put: timed out after 60s: etcdserver: no leader"), 1);
+    }
+
+    #[test]
+    fn a_network_change_is_the_only_browser_error_that_is_retried() {
+        assert_eq!(attempts("Failed to load resource: net::ERR_NETWORK_CHANGED"), ATTEMPTS_MAX);
+        assert_eq!(attempts("Failed to load resource: net::ERR_CONNECTION_RESET"), 1);
     }
 }
