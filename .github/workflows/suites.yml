@@ -30,6 +30,7 @@ jobs:
           - migration
           - packaging
           - containers
+          - containers-optional
           - kubernetes
           - arm64
     uses: ./.github/workflows/test.yml

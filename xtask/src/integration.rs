@@ -60,7 +60,7 @@ fn containers(binaries: Binaries, names: &[&str]) -> Result<(), String> {
     install("containers etcd-3.5.1 postgresql")?;
     install(if names == [DOCKERFILE] { "builder" } else { "debian" })?;
     let directory = binaries.build()?;
-    in_docker(tests("containers", &directory).args(names), &directory)
+    in_docker(tests("containers", &directory).args(names), &directory, Artifacts::ImageAndPackages)
 }
 
 /// The command for a target of `integration`, to which the names of tests can be added.
@@ -71,19 +71,33 @@ fn tests(target: &str, binaries: &Path) -> Command {
     tests
 }
 
-/// Runs tests with a Docker engine, and with an image and packages of these binaries.
-pub(crate) fn in_docker(tests: &mut Command, binaries: &Path) -> Result<(), String> {
+/// What the container tests need of the binaries.
+#[derive(Clone, Copy)]
+pub(crate) enum Artifacts {
+    Image,
+    ImageAndPackages,
+}
+
+/// Runs tests with a Docker engine, and with artifacts of these binaries.
+pub(crate) fn in_docker(
+    tests: &mut Command,
+    binaries: &Path,
+    artifacts: Artifacts,
+) -> Result<(), String> {
     let folder = target()?.join("integration");
     empty(&folder)?;
     let options = [("binaries", binaries), ("output", &folder)];
     let options =
         Options::read(&options.map(|(name, path)| format!("--{name}={}", path.display())))?;
     let image = image(&options, REPOSITORY)?;
-    packages::for_tests(&options)?;
+    if let Artifacts::ImageAndPackages = artifacts {
+        packages::for_tests(&options)?;
+        tests.env("ETCDD_PACKAGES", &folder);
+    }
     let engine = Engine::find(&folder)?;
     finish(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
     engine.configure(tests);
-    tests.env("ETCDD_PACKAGES", &folder).env("ETCDD_IMAGE", tag()?);
+    tests.env("ETCDD_IMAGE", tag()?);
     report(tests, &engine, &folder.join("report.md"))
 }
 

@@ -29,19 +29,20 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
     match &arguments[..] {
         ["planted"] => planted(),
-        ["--all-parts", rest @ ..] => play(Binaries::AllComponents, rest),
-        all => play(Binaries::RustComponents, all),
+        ["--all-parts", rest @ ..] => finish(&mut command(Binaries::AllComponents, rest)?),
+        all => finish(&mut command(Binaries::RustComponents, all)?),
     }
 }
 
-/// Runs the nemesis with these arguments on a build of the server.
-pub(crate) fn play(binaries: Binaries, arguments: &[&str]) -> Result<(), String> {
+/// Builds the nemesis and the server, and returns the command with these arguments.
+pub(crate) fn command(binaries: Binaries, arguments: &[&str]) -> Result<Command, String> {
     build()?;
     let mut nemesis = Command::new(target()?.join("debug").join(PROGRAM));
     if !arguments.iter().any(|argument| argument.starts_with("--programs")) {
         nemesis.arg("--programs").arg(binaries.build()?);
     }
-    finish(nemesis.args(arguments))
+    nemesis.args(arguments);
+    Ok(nemesis)
 }
 
 /// With a test target, the libraries get the same features as for the black-box tests.

@@ -7,7 +7,6 @@ use std::env;
 use std::process::Command;
 use std::time::Instant;
 
-use self::step::Step;
 use self::suites::{SUITES, Suite};
 use crate::build::{cargo, finish, install};
 
@@ -18,7 +17,7 @@ usage: cargo xtask test [SUITE... | all] [NAME...] [OPTION...] [-- TEST OPTION..
 
 Runs the suites, or only their tests with NAME in the name. Each suite installs its own tools.
 
-  --all-parts           run all suites except migration, containers, kubernetes and arm64
+  --all-parts           run all suites except migration, containers*, kubernetes and arm64
   --no-system-packages  fail instead of installing a system package
 
 Suites:";
@@ -27,7 +26,8 @@ Suites:";
 const SEARCHED: [&str; 5] = ["default", "blackbox", "differential", "ecosystem", "chaos"];
 
 /// The suites that `--all-parts` leaves out.
-const ON_DEMAND: [&str; 4] = ["migration", "containers", "kubernetes", "arm64"];
+const ON_DEMAND: [&str; 5] =
+    ["migration", "containers", "containers-optional", "kubernetes", "arm64"];
 
 const NO_SYSTEM_PACKAGES: &str = "--no-system-packages";
 
@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let mut own = arguments.iter().take_while(|word| **word != "--");
     if own.any(|word| ["--help", "-h", "--list"].contains(word)) {
         println!("{USAGE}");
-        SUITES.iter().for_each(|suite| println!("  {:13} {}", suite.name, suite.about));
+        SUITES.iter().for_each(|suite| println!("  {:21} {}", suite.name, suite.about));
         return Ok(());
     }
     if arguments.contains(&NO_SYSTEM_PACKAGES) {
@@ -112,8 +112,9 @@ impl<'a> Request<'a> {
 
     fn run(&self) -> Result<(), String> {
         println!("suites: {}; test arguments: {:?}", self.suites.join(", "), self.test_arguments);
+        step::names(&self.test_arguments).iter().try_for_each(|name| self.check_name(name))?;
         let (mut summary, mut failed) = (String::new(), Vec::new());
-        for suite in SUITES.iter().filter(|suite| self.suites.contains(&suite.name)) {
+        for suite in self.selected_suites() {
             for (title, seconds, result) in self.run_suite(suite) {
                 failed.extend(result.is_err().then_some(suite.name));
                 let result = result.map_or_else(|why| format!("FAILED: {why}"), |()| "ok".into());
@@ -121,12 +122,31 @@ impl<'a> Request<'a> {
             }
         }
         if summary.is_empty() {
-            let (names, suites) = (self.test_arguments.join(" "), self.suites.join(", "));
-            return Err(format!("no test matches {names:?} in {suites}; --help lists the suites"));
+            return Err(self.no_match(&self.test_arguments.join(" ")));
         }
         print!("\n{summary}");
         failed.dedup();
         if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", "))) }
+    }
+
+    fn selected_suites(&self) -> impl Iterator<Item = &Suite> {
+        SUITES.iter().filter(|suite| self.suites.contains(&suite.name))
+    }
+
+    /// Fails if a name selects nothing, so that a typo among several names does not pass.
+    fn check_name(&self, name: &str) -> Result<(), String> {
+        let mut arguments = vec![name];
+        arguments.extend(self.test_arguments.iter().find(|word| **word == "--exact"));
+        for step in self.selected_suites().flat_map(|suite| suite.steps) {
+            if step.is_selected(&arguments)? {
+                return Ok(());
+            }
+        }
+        Err(self.no_match(name))
+    }
+
+    fn no_match(&self, name: &str) -> String {
+        format!("no test matches {name:?} in {}; --help lists the suites", self.suites.join(", "))
     }
 
     /// Returns the title, the seconds and the result of each step that the request selects.
@@ -143,10 +163,7 @@ impl<'a> Request<'a> {
                 return vec![("installing tools".to_owned(), start.elapsed().as_secs(), Err(why))];
             }
             has_tools = true;
-            let result = is_selected.and_then(|_| match step {
-                Step::Tests(tests) => tests.run(suite.tools, &self.test_arguments),
-                Step::Check(_, check) => check(),
-            });
+            let result = is_selected.and_then(|_| step.run(suite.tools, &self.test_arguments));
             results.push((step.title(), start.elapsed().as_secs(), result));
         }
         results
@@ -179,6 +196,12 @@ mod tests {
         assert_eq!(request.suites, ["blackbox"]);
         assert_eq!(request.test_arguments, ["lease", "--skip", "chaos"]);
         assert!(SEARCHED.iter().all(|name| parse(name).suites == [*name]));
+    }
+
+    #[test]
+    fn one_unknown_name_among_several_is_an_error() {
+        let error = parse("features documentation dokumentation").run().expect_err("a typo");
+        assert!(error.starts_with("no test matches \"dokumentation\" in features"), "{error}");
     }
 
     #[test]

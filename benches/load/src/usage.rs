@@ -222,7 +222,6 @@ fn word(text: &str, position: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-
     use super::{
         MachineTime, Usage, bytes_below, cpu_ticks, cpu_with_children, disk_written, engine_bytes,
         own_cpu, peak_resident,

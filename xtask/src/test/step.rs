@@ -5,7 +5,7 @@ use std::process::Command;
 use std::thread::available_parallelism;
 
 use crate::build::{finish, output};
-use crate::integration::{in_docker, with_emulator};
+use crate::integration::{Artifacts, in_docker, with_emulator};
 use crate::scratch::Scratch;
 use crate::selection::{Binaries, Selection};
 
@@ -13,6 +13,8 @@ pub(crate) enum Step {
     Tests(Tests),
     /// A title, and a check that is not a Cargo test.
     Check(&'static str, fn() -> Result<(), String>),
+    /// A title, and a function that builds a test driver and returns its command.
+    Driver(&'static str, fn() -> Result<Command, String>),
 }
 
 pub(crate) struct Tests {
@@ -42,7 +44,7 @@ pub(crate) enum Environment {
     /// One test at a time, on the disk.
     Serial,
     /// One test at a time, with a Docker engine.
-    Docker,
+    Docker(Artifacts),
     /// With binaries for arm64, and QEMU.
     Arm64,
 }
@@ -50,7 +52,7 @@ pub(crate) enum Environment {
 impl Step {
     pub(super) fn title(&self) -> String {
         match self {
-            Self::Check(title, _) => (*title).to_owned(),
+            Self::Check(title, _) | Self::Driver(title, _) => (*title).to_owned(),
             Self::Tests(Tests { target: Some(target), .. }) => format!("--test {target}"),
             Self::Tests(_) => "cargo test".to_owned(),
         }
@@ -60,17 +62,28 @@ impl Step {
     pub(super) fn is_selected(&self, arguments: &[&str]) -> Result<bool, String> {
         let names = names(arguments);
         Ok(match self {
-            Self::Check(..) if arguments.contains(&"--list") => false,
-            Self::Check(..) if names.is_empty() => true,
+            Self::Check(..) | Self::Driver(..) if arguments.contains(&"--list") => false,
+            Self::Check(..) | Self::Driver(..) if names.is_empty() => true,
             _ if arguments.is_empty() => true,
-            Self::Check(title, _) => names.iter().any(|name| title.contains(name)),
+            Self::Check(title, _) | Self::Driver(title, _) => {
+                names.iter().any(|name| title.contains(name))
+            }
             Self::Tests(tests) => tests.list(arguments)?.iter().any(|it| tests.filter.admits(it)),
         })
+    }
+
+    /// Runs the step. Its tests may use only these tools.
+    pub(super) fn run(&self, tools: &str, arguments: &[&str]) -> Result<(), String> {
+        match self {
+            Self::Tests(tests) => tests.run(tools, arguments),
+            Self::Check(_, check) => check(),
+            Self::Driver(_, command) => finish(command()?.env(harness::SUITE_TOOLS, tools)),
+        }
     }
 }
 
 impl Tests {
-    pub(super) fn run(&self, tools: &str, arguments: &[&str]) -> Result<(), String> {
+    fn run(&self, tools: &str, arguments: &[&str]) -> Result<(), String> {
         let mut command = self.command();
         command.env(harness::SUITE_TOOLS, tools);
         if let Filter::All = self.filter {
@@ -96,7 +109,9 @@ impl Tests {
         match environment {
             Environment::Parallel => in_parallel(&mut command),
             Environment::Serial => finish(command.env("RUST_TEST_THREADS", "1")),
-            Environment::Docker => in_docker(command.env("RUST_TEST_THREADS", "1"), &directory),
+            Environment::Docker(artifacts) => {
+                in_docker(command.env("RUST_TEST_THREADS", "1"), &directory, artifacts)
+            }
             Environment::Arm64 => {
                 with_emulator(&mut command, &["--arch=arm64", "--profile=dev"].map(String::from))
             }
@@ -154,7 +169,7 @@ fn in_parallel(command: &mut Command) -> Result<(), String> {
 }
 
 /// The test names among the arguments of a test executable.
-fn names<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
+pub(super) fn names<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     const WITH_VALUE: [&str; 5] = ["--color", "--format", "--logfile", "--skip", "--test-threads"];
     let pairs = [""].iter().chain(arguments).zip(arguments);
     let names =

@@ -5,9 +5,10 @@ use std::process::Command;
 
 use super::step::Environment::{self, Arm64, Docker, Parallel, Serial};
 use super::step::Filter::{self, All, Except, Only, OnlyExcept};
-use super::step::Step::{self, Check};
+use super::step::Step::{self, Check, Driver};
 use super::step::Tests;
 use crate::build::{cargo, failed, finish, target, top};
+use crate::integration::Artifacts::{Image, ImageAndPackages};
 use crate::selection::Binaries::{self, AllComponents, Debug, Release};
 use crate::selection::Selection;
 use crate::{features, nemesis, sim};
@@ -56,6 +57,9 @@ const UPGRADES: &[&str] = &["^upgrade::", "older_members", "release_0_1_", "the_
 /// Container tests of what a release ships.
 const PACKAGING: &[&str] = &["compose::", "dockerfile::", "packages::"];
 
+/// Container tests that need a server with optional components.
+const OPTIONAL: &[&str] = &["_fjall", "_redb", "_rocksdb", "_sled", "over_quic", "with_raftrs"];
+
 /// Black-box tests of compatibility with released versions.
 const CI_BLACKBOX: &[&str] = &["released::", "release_0_1_3"];
 
@@ -78,7 +82,7 @@ pub(crate) const SUITES: &[Suite] = &[
             integration("blackbox", OnlyExcept(CI_BLACKBOX, NOT_IN_CI), Debug, Parallel),
             integration("migration", Only(&["members_of_etcd_3_7"]), Debug, Parallel),
             crates(Selection::DRIVERS, Some("sim")),
-            Check("nemesis", || nemesis(Debug, "108,374")),
+            Driver("nemesis", || nemesis(Debug, "108,374")),
             crates(Selection::XTASK, None),
         ],
     },
@@ -99,7 +103,7 @@ pub(crate) const SUITES: &[Suite] = &[
         tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2",
         steps: &[
             integration("blackbox", Only(UPGRADES), Debug, Parallel),
-            Check("nemesis", || nemesis(Debug, "304")),
+            Driver("nemesis", || nemesis(Debug, "304")),
         ],
     },
     Suite {
@@ -130,7 +134,7 @@ pub(crate) const SUITES: &[Suite] = &[
         steps: &[
             crates(Selection::DEFAULT, Some("disk_faults")),
             integration("blackbox", OnlyExcept(CHAOS, COMPONENTS), Release, Parallel),
-            Check("nemesis", || nemesis(Release, "9,108,237,282,374")),
+            Driver("nemesis", || nemesis(Release, "9,108,237,282,374")),
         ],
     },
     Suite {
@@ -147,7 +151,7 @@ pub(crate) const SUITES: &[Suite] = &[
         steps: &[
             crates(Selection::COMPONENTS, None),
             integration("blackbox", Only(COMPONENTS), AllComponents, Parallel),
-            Check("nemesis", || nemesis(AllComponents, "7,221,239,274,375")),
+            Driver("nemesis", || nemesis(AllComponents, "7,221,239,274,375")),
         ],
     },
     Suite {
@@ -167,9 +171,9 @@ pub(crate) const SUITES: &[Suite] = &[
         tools: "etcd-3.5.1 strace",
         steps: &[
             crates(Selection::TOOLS, None),
-            Check("budgets", || load(&["budgets"])),
-            Check("control plane", control_plane),
-            Check("PGO training", || load(&["train", "--quick"])),
+            Driver("budgets", || load(&["budgets"])),
+            Driver("control plane", control_plane),
+            Driver("PGO training", || load(&["train", "--quick"])),
         ],
     },
     Suite {
@@ -185,14 +189,20 @@ pub(crate) const SUITES: &[Suite] = &[
         steps: &[
             Check("licenses and workflows", linters),
             integration("packaging", All, Release, Parallel),
-            integration("containers", Only(PACKAGING), Release, Docker),
+            integration("containers", Only(PACKAGING), Release, Docker(ImageAndPackages)),
         ],
     },
     Suite {
         name: "containers",
-        about: "partitions and kills in Docker, with each component and with the autopilot",
-        tools: "containers debian etcd-3.5.1",
-        steps: &[integration("containers", Except(&[PACKAGING]), AllComponents, Docker)],
+        about: "partitions and kills in Docker, also with the autopilot",
+        tools: "containers etcd-3.5.1",
+        steps: &[integration("containers", Except(&[PACKAGING, OPTIONAL]), Release, Docker(Image))],
+    },
+    Suite {
+        name: "containers-optional",
+        about: "partitions and kills in Docker, with each optional component",
+        tools: "containers etcd-3.5.1",
+        steps: &[integration("containers", Only(OPTIONAL), AllComponents, Docker(Image))],
     },
     Suite {
         name: "kubernetes",
@@ -225,8 +235,8 @@ const fn integration(
 }
 
 /// Together, the seeds of all suites have most kinds of setups, faults and operator steps.
-fn nemesis(binaries: Binaries, seeds: &str) -> Result<(), String> {
-    nemesis::play(binaries, &["--rounds=2", "--jobs=2", "--seeds", seeds])
+fn nemesis(binaries: Binaries, seeds: &str) -> Result<Command, String> {
+    nemesis::command(binaries, &["--rounds=2", "--jobs=2", "--seeds", seeds])
 }
 
 /// The seeds are fixed, so that only a change of the code can cause a failure.
@@ -258,15 +268,17 @@ fn documentation() -> Result<(), String> {
     finish(cargo(command).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// Runs the load generator on the unoptimized server, for which the budgets are recorded.
-fn load(arguments: &[&str]) -> Result<(), String> {
+/// The load generator uses the unoptimized server, for which the budgets are recorded.
+fn load(arguments: &[&str]) -> Result<Command, String> {
     let directory = Debug.build()?;
     finish(&mut Selection::TOOLS.cargo("build --bins --test=floor"))?;
-    finish(Command::new(directory.join("etcdd-load")).args(arguments))
+    let mut command = Command::new(directory.join("etcdd-load"));
+    command.args(arguments);
+    Ok(command)
 }
 
 /// Checks events, writes, leases and hashes while a member restarts and history is compacted.
-fn control_plane() -> Result<(), String> {
+fn control_plane() -> Result<Command, String> {
     let output = format!("--output={}", target()?.join("bench/kubernetes").display());
     load(&["kubernetes", &output, "--reference=none", "--minutes=2", "--updates-per-second=100"])
 }

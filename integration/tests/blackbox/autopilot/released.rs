@@ -5,6 +5,7 @@
 //! - `users`: certificates of the users `kept` and `revoked`, which may access `app/`.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
@@ -19,9 +20,13 @@ use crate::fixtures::{check_hash, unpack};
 const DIRECTORY: &str = "/tmp/etcdd-fixture";
 const CLIENT_URL: &str = "https://127.13.0.1:12379";
 
+/// Concurrent test runs take turns at the fixture's address by binding this port.
+const LOCK_ADDRESS: &str = "127.13.0.1:12378";
+
 /// These are one test, because a restore is refused while the original member runs.
 #[test]
 fn an_init_directory_opens_and_its_encrypted_backup_is_restored() {
+    let _lock = eventually(PATIENCE, "the address", || TcpListener::bind(LOCK_ADDRESS));
     for check in [restart, restore] {
         let root = TempDir::new().expect("a temporary directory");
         unpack("format-3-init", root.path());
