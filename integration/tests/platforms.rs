@@ -6,7 +6,9 @@
 use std::env;
 use std::path::PathBuf;
 
-use integration::{Cluster, Consistency, Etcdctl, Load, Member, PATIENCE, Server, eventually};
+use integration::{
+    Cluster, Consistency, Etcdctl, Ledger, Load, Member, PATIENCE, Server, eventually,
+};
 
 /// More writes than the log keeps, so that a member which has missed them needs a snapshot.
 const WRITES: u64 = 200;
@@ -36,21 +38,35 @@ fn make_native(member: &mut Member) {
     member.run_by(&[]);
 }
 
+/// Writes keys with a new prefix, and records them. A load on other members would outrun an
+/// emulated one, which would then never catch up.
+fn write_through(member: &Member, writes: u64, ledgers: &mut Vec<(String, Ledger)>) {
+    let prefix = format!("load-{:02}", ledgers.len());
+    let load = Load::start(&prefix, vec![member.client_url.clone()], 4);
+    load.wait_for_more(writes);
+    ledgers.push((prefix, load.finish()));
+}
+
 #[test]
 fn both_architectures_exchange_writes_snapshots_and_directories() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &FLAGS);
     make_foreign(&mut cluster.members[2]);
     cluster.start_all();
-    let load = Load::start("load", cluster.endpoints(), 4);
+    let mut ledgers = Vec::new();
     for (sender, receiver) in [(0, 2), (2, 0)] {
         cluster.make_leader(sender);
-        cluster.members[receiver].kill();
-        load.wait_for_more(WRITES);
-        cluster.members[receiver].start();
-        cluster.members[receiver].wait_for_log(&["\"applied snapshot\""]);
+        // The sender trims its log in the background, after it has synced its engine. Until then,
+        // the receiver can still catch up from the log.
+        let has_received = [1, 2, 4, 8].into_iter().any(|factor| {
+            cluster.members[receiver].kill();
+            write_through(&cluster.members[sender], factor * WRITES, &mut ledgers);
+            cluster.members[receiver].start();
+            write_through(&cluster.members[receiver], WRITES, &mut ledgers);
+            cluster.members[receiver].snapshots_applied() > 0
+        });
+        assert!(has_received, "member {sender} has sent no snapshot");
         cluster.check_same_data_so_far();
     }
-    let ledger = load.finish();
     cluster.check_same_data();
 
     // A snapshot file of the other architecture has the hash of the cluster.
@@ -72,7 +88,9 @@ fn both_architectures_exchange_writes_snapshots_and_directories() {
     for position in [0, 2] {
         let mut client = cluster.members[position].client();
         eventually(PATIENCE, "a read", || client.get("any", Consistency::Linearizable));
-        ledger.check_alone("load", &mut client, Consistency::Serializable);
+        for (prefix, ledger) in &ledgers {
+            ledger.check_alone(prefix, &mut client, Consistency::Serializable);
+        }
         assert_eq!(hash(&etcdctl.to(&cluster.endpoints()[position..=position])), before);
     }
 }
