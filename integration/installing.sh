@@ -5,7 +5,7 @@
 tools=${ETCDD_TOOLS:-$HOME/.cache/etcdd-tools}
 mkdir -p "$tools/bin"
 # One run at a time changes the folder. The programs that it starts do not inherit the lock.
-[ -n "${ETCDD_SETUP_LOCKED:-}" ] || ETCDD_SETUP_LOCKED=1 exec flock -o "$tools/.lock" "$0" "$@"
+[ -n "${ETCDD_SETUP_LOCKED:-}" ] || ETCDD_SETUP_LOCKED=1 exec flock -o "$tools/.lock" bash "$0" "$@"
 # Go compiles faster without debug information, and with fewer garbage collections.
 GOFLAGS="${GOFLAGS:-$(go env GOFLAGS 2> /dev/null || true)} -gcflags=all=-dwarf=false -ldflags=-w"
 export GOFLAGS GOGC=400

@@ -47,12 +47,23 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         [DOCKERFILE] => containers(Binaries::Debug, &[DOCKERFILE]),
         ["amd64" | "arm64", ..] => platforms(arguments),
         ["failover"] => failover(),
-        ["migration", names @ ..] => migration(names),
+        ["migration", names @ ..] if !names.contains(&"--help") => {
+            check_names("migration", names)?;
+            migration(names)
+        }
         names if names.iter().all(|name| !name.starts_with('-')) => {
+            check_names("containers", names)?;
             containers(Binaries::AllComponents, &[names, &["--skip", DOCKERFILE]].concat())
         }
         _ => usage("integration [--quick | NAME … | migration [NAME …] | failover | arm64 …]"),
     }
+}
+
+/// Fails if a name selects no test of the target. Such a run would pass.
+fn check_names(target: &str, names: &[&str]) -> Result<(), String> {
+    let listed = output(Selection::DRIVERS.cargo("test").args(["--test", target, "--", "--list"]))?;
+    let unknown = names.iter().find(|name| !name.starts_with('-') && !listed.contains(**name));
+    unknown.map_or(Ok(()), |name| Err(format!("no test matches {name:?} in {target}")))
 }
 
 /// Runs the tests in containers that these arguments select.

@@ -25,6 +25,10 @@ const BUGS: [(&str, &str); 4] = [
 const RUN_FOR_BUGS: [&str; 2] = ["--seeds=364", "--rounds=1"];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    if arguments.iter().any(|argument| argument == "--help") {
+        build()?;
+        return finish(Command::new(target()?.join("debug").join(PROGRAM)).arg("--help"));
+    }
     install("client-nemesis etcd-3.7 iproute2 openssl postgresql")?;
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
     match &arguments[..] {

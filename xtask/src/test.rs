@@ -76,7 +76,9 @@ impl<'a> Request<'a> {
     fn parse(arguments: &[&'a str]) -> Result<Self, String> {
         let (mut request, mut words) = (Self::default(), arguments.iter().copied());
         let (mut names_suites, mut has_all_parts) = (false, false);
+        let mut previous = "";
         for word in words.by_ref().take_while(|word| *word != "--") {
+            let is_target = std::mem::replace(&mut previous, word) == "--test";
             let named = SUITES.iter().map(|suite| suite.name);
             let named = Vec::from_iter(named.filter(|name| word == *name || word == "all"));
             match word {
@@ -86,12 +88,16 @@ impl<'a> Request<'a> {
                 _ if word.starts_with('-') && names_suites => {
                     return Err(format!("unknown option {word}: put test options after --"));
                 }
+                _ if word.starts_with("--no-system") => {
+                    return Err(format!("unknown option {word}"));
+                }
                 _ if word.starts_with('-') => request.has_cargo_flags = true,
                 _ if named.is_empty() && !names_suites && resembles_a_suite(word) => {
                     return Err(format!("no suite is named {word}; --help lists the suites"));
                 }
-                _ if named.is_empty() || request.has_cargo_flags => {
-                    request.test_arguments.push(word)
+                _ if named.is_empty() || is_target => request.test_arguments.push(word),
+                _ if request.has_cargo_flags => {
+                    return Err(format!("the {word} suite takes no Cargo flags"));
                 }
                 _ => {
                     names_suites = true;
@@ -170,11 +176,11 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Whether a word differs from a suite's name only by a hyphen or a final `s`, such as `feature`.
-/// As a test name, it would run a few unrelated tests and pass.
+/// Whether a word is a near miss of a suite's name, such as `feature` or `sim`. As a test name, it
+/// would run a few unrelated tests and pass.
 fn resembles_a_suite(word: &str) -> bool {
     let stem = |name: &str| name.trim_end_matches('s').replace('-', "");
-    SUITES.iter().any(|suite| stem(suite.name) == stem(word))
+    word == "sim" || SUITES.iter().any(|suite| stem(suite.name) == stem(word))
 }
 
 #[cfg(test)]
@@ -209,5 +215,6 @@ mod tests {
         assert!(parse("lease --lib").has_cargo_flags);
         assert!(parse("--test blackbox --release").has_cargo_flags);
         assert!(Request::parse(&["blackbox", "--nocapture"]).is_err());
+        assert!(Request::parse(&["--release", "blackbox"]).is_err());
     }
 }

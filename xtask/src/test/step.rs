@@ -61,8 +61,14 @@ impl Step {
     /// Whether the step runs with these test names and options. A name also selects a check.
     pub(super) fn is_selected(&self, arguments: &[&str]) -> Result<bool, String> {
         let names = names(arguments);
+        let is_skipped = |title: &str| {
+            let separate = arguments.windows(2).filter(|it| it[0] == "--skip").map(|it| it[1]);
+            let joined = arguments.iter().filter_map(|word| word.strip_prefix("--skip="));
+            separate.chain(joined).any(|name| title.contains(name))
+        };
         Ok(match self {
             Self::Check(..) | Self::Driver(..) if arguments.contains(&"--list") => false,
+            Self::Check(title, _) | Self::Driver(title, _) if is_skipped(title) => false,
             Self::Check(..) | Self::Driver(..) if names.is_empty() => true,
             _ if arguments.is_empty() => true,
             Self::Check(title, _) | Self::Driver(title, _) => {
@@ -98,14 +104,15 @@ impl Tests {
             command.arg("--exact").args(tests);
         }
         let Some((binaries, environment)) = self.server else { return in_parallel(&mut command) };
-        let directory = match env::var_os("ETCDD_BIN") {
-            Some(server) => std::path::Path::new(&server).with_file_name(""),
-            None => {
-                let directory = binaries.build()?;
-                command.env("ETCDD_BIN", directory.join("etcdd"));
-                directory
+        // Cargo runs the tests in another directory.
+        let server = match env::var_os("ETCDD_BIN") {
+            Some(server) => {
+                std::path::absolute(server).map_err(|why| format!("ETCDD_BIN: {why}"))?
             }
+            None => binaries.build()?.join("etcdd"),
         };
+        command.env("ETCDD_BIN", &server);
+        let directory = server.with_file_name("");
         match environment {
             Environment::Parallel => in_parallel(&mut command),
             Environment::Serial => finish(command.env("RUST_TEST_THREADS", "1")),
