@@ -146,9 +146,13 @@ const LAYERS: &[Layer] = &[
     layer("crates/raftlog/keyed", &[UNITS, "crates/storage/home", "crates/raftlog/contract"], &[]),
     layer("crates/storage/rocksdb", &["crates/storage/home"], &[]),
     layer("crates/storage/sled", &["crates/storage/home"], &[]),
-    layer("crates/transport/links", &[UNITS, "crates/transport/contract"], &[]),
+    layer("crates/transport/links", &[UNITS, "crates/etcd/urls", "crates/transport/contract"], &[]),
     // Parts.
-    layer("crates/journal/postgres", &[UNITS, "crates/etcd/tls", "crates/journal/contract"], &[]),
+    layer(
+        "crates/journal/postgres",
+        &[UNITS, "crates/etcd/go", "crates/etcd/tls", "crates/journal/contract"],
+        &[],
+    ),
     layer(
         "crates/consensus/journal",
         &[UNITS, "crates/consensus/contract", "crates/journal/contract"],

@@ -1,6 +1,6 @@
 //! Encrypts backups with age. A data file is an ordinary file of that format.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
@@ -85,7 +85,7 @@ impl Recipients {
 impl Identities {
     /// Reads a file as `age-keygen` writes it.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let text = fs::read_to_string(path).map_err(Error::file("read", path))?;
+        let text = go::read_input_to_string(path).map_err(Error::file("read", path))?;
         let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
         let file = IdentityFile::from_buffer(lines.join("\n").as_bytes()).ok();
         let keys = file.and_then(|file| file.into_identities().ok()).filter(|it| !it.is_empty());

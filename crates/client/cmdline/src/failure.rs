@@ -20,6 +20,8 @@ pub enum Exit {
     Io = 6,
     /// Arguments are missing, superfluous or invalid.
     BadArguments = 128,
+    /// The reader of standard output has gone. Shells report this status for a death by SIGPIPE.
+    BrokenPipe = 141,
 }
 
 /// Why a command failed, and what the program prints before it exits.
@@ -101,5 +103,8 @@ impl<E: std::error::Error> From<E> for Failure {
 /// pipe that the reader has closed on purpose.
 pub fn write_out(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
-    out.write_all(bytes).and_then(|()| out.flush()).map_err(|_| Failure::silent(Exit::Io))
+    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
+        std::io::ErrorKind::BrokenPipe => Failure::silent(Exit::BrokenPipe),
+        _ => Failure::silent(Exit::Io),
+    })
 }

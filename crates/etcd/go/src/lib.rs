@@ -8,6 +8,7 @@
 //! [`parse_duration`], [`parse_int`] and [`quote()`].
 
 mod duration;
+mod input;
 mod number;
 mod quote;
 mod size;
@@ -18,6 +19,7 @@ mod time;
 mod tests;
 
 pub use self::duration::{format_duration, parse_duration, parse_nanoseconds, parse_period};
+pub use self::input::{read_input, read_input_to_string};
 pub use self::number::{
     Base, NumberError, format_size, hex16, parse_bool, parse_int, parse_uint, parse_uint32,
 };

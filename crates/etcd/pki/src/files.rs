@@ -24,7 +24,7 @@ pub fn make_directory(path: &Path) -> Result<(), Error> {
 
 /// The text of a file.
 pub fn read(path: &Path) -> Result<String, Error> {
-    fs::read_to_string(path).map_err(Error::file("read", path))
+    go::read_input_to_string(path).map_err(Error::file("read", path))
 }
 
 /// Replaces a file atomically and durably. Only its owner can read it.

@@ -1,7 +1,6 @@
 //! Reads certificates, keys, authorities and revocation lists from files.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -168,5 +167,5 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 fn bytes(file: &Path) -> Result<Vec<u8>, Error> {
-    fs::read(file).map_err(|error| Error::open(file, &error))
+    go::read_input(file).map_err(|error| Error::open(file, &error))
 }

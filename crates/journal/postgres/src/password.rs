@@ -20,7 +20,8 @@ impl Password {
         match self {
             Self::Fixed(password) => Ok(password.clone()),
             Self::File(path) => {
-                let mut password = fs::read(path).map_err(|error| unreadable(path, &error))?;
+                let mut password =
+                    go::read_input(path).map_err(|error| unreadable(path, &error))?;
                 while matches!(password.last(), Some(b'\r' | b'\n')) {
                     password.pop();
                 }
@@ -33,7 +34,7 @@ impl Password {
                     tracing::warn!(?path, "ignored a password file without mode 0600");
                     return Ok(None);
                 }
-                let text = fs::read(path).map_err(|error| unreadable(path, &error))?;
+                let text = go::read_input(path).map_err(|error| unreadable(path, &error))?;
                 let (text, port) = (String::from_utf8_lossy(&text), host.port.to_string());
                 let names = [Some(&*host.name), host.socket().map(|_| "localhost")];
                 let mut names = names.into_iter().flatten();

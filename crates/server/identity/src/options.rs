@@ -1,7 +1,6 @@
 //! The value of the server's flag `--auth-token`.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::Duration;
 
 use tracing::warn;
@@ -77,7 +76,7 @@ fn jwt(mut options: BTreeMap<&str, &str>) -> Result<Jwt, Error> {
 /// Reads the file that an option names. An empty file counts as a missing option.
 fn file<'a>(option: &'static str, path: Option<&'a str>) -> Result<Option<KeyFile<'a>>, Error> {
     let Some(path) = path else { return Ok(None) };
-    let bytes = fs::read(path).map_err(|error| {
+    let bytes = go::read_input(path.as_ref()).map_err(|error| {
         Error::Options(format!("{option}: open {path}: {}", go::system_words(&error)))
     })?;
     Ok((!bytes.is_empty()).then_some(KeyFile { option, path, bytes }))

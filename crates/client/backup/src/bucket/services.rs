@@ -1,7 +1,6 @@
 //! Creates the client for S3, Google Cloud Storage or Azure Blob Storage from variables.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -201,7 +200,8 @@ fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, Str
             return Err(needs("the container's token in AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"));
         }
         let file = file.unwrap_or(without_token);
-        let token = fs::read_to_string(file).map_err(Error::file("read", Path::new(file)))?;
+        let token = go::read_input_to_string(Path::new(file))
+            .map_err(Error::file("read", Path::new(file)))?;
         if !is_printable(&token) {
             return Err(Error(format!("{file:?} must contain only a token, without a line break")));
         }
