@@ -43,6 +43,12 @@ pub trait Transport: Send + Sync {
     /// connected.
     fn connected(&self, peer: NodeId) -> Option<Duration>;
 
+    /// Whether this member cannot dial the peer, although the peer has connected to it. Frames may
+    /// still reach the peer, but requests and snapshots do not.
+    fn is_inbound_only(&self, _peer: NodeId) -> bool {
+        false
+    }
+
     /// Whether this transport calls [`Sink::connection_changed`]. If it does not, the member calls
     /// [`connected`](Self::connected) regularly to find the changes.
     fn reports_connections(&self) -> bool {

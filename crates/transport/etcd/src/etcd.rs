@@ -5,18 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::{HeaderMap, Request};
 use bytes::Bytes;
 use links::{Meters, Options};
 use tls::Settings;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use transport::{CallTicket, Lane, Peer, Sink, Source, Standing, Traffic, Transport};
+use transport::{CallTicket, Lane, Peer, PeerProgram, Sink, Source, Standing, Traffic, Transport};
 use units::NodeId;
 
 use crate::link::{Dialer, LocalMember, PeerLink, Peers, Routing};
 use crate::routes::PeerRoutes;
 use crate::stream::StreamKind;
-use crate::{connection, questions, receiving, sending, snapshot};
+use crate::{connection, questions, receiving, sending, snapshot, wire};
 
 /// Sends frames in etcd's protocol while the cluster is open. Its tasks run on the given Tokio
 /// runtime, and end when it and its routers are dropped.
@@ -71,6 +72,28 @@ impl Etcd {
         let ask = move |line, question| questions::ask(line, question, token);
         self.peers.call(to, ticket, request, ask);
     }
+
+    /// The program of a trusted peer that has called: an etcd that reads this member's messages, or
+    /// an etcdd that has sent a probe since the last call of this method.
+    pub(crate) async fn inbound_program(&self, id: NodeId) -> Option<PeerProgram> {
+        let line = Arc::clone(&self.peers.get(id)?.line);
+        let is_reading = line.kept().writer(StreamKind::Messages).is_some();
+        let (source, program) = {
+            let kept = line.kept();
+            let mut caller = kept.caller.lock();
+            let probed = caller.take_if(|(_, program)| matches!(program, PeerProgram::Etcdd(_)));
+            probed.or(caller.filter(|_| is_reading))?
+        };
+        source.is_trusted_for(&line.peer.urls).await.then_some(program)
+    }
+
+    /// The headers with which this member's probes tell a peer its standing.
+    pub(crate) fn introduction(&self) -> Option<HeaderMap> {
+        let local = self.peers.local();
+        let standing = local.dialer.standing()?;
+        let request = wire::introduce(Request::builder(), &local.options, standing.open_at?);
+        request.header(wire::STANDING, wire::write_standing(standing)).headers_ref().cloned()
+    }
 }
 
 impl Transport for Etcd {
@@ -117,6 +140,12 @@ impl Transport for Etcd {
 
     fn reports_connections(&self) -> bool {
         true
+    }
+
+    fn is_inbound_only(&self, peer: NodeId) -> bool {
+        self.peers.get(peer).is_some_and(|remote| {
+            remote.line.dial_fails() && remote.line.kept().writer(StreamKind::Messages).is_some()
+        })
     }
 
     fn traffic(&self, peer: NodeId) -> Option<Traffic> {

@@ -94,6 +94,8 @@ impl Routing {
 pub(crate) struct PeerConnections {
     /// The streams that the peer has opened, by `StreamKind as usize`.
     writers: Mutex<[Option<mpsc::Sender<Bytes>>; StreamKind::ALL.len()]>,
+    /// Where the peer's newest stream or probe has come from, and the program that it has named.
+    pub(crate) caller: Mutex<Option<(links::ConnectionSource, transport::PeerProgram)>>,
     /// Connections for further requests, each with the end of its latest one.
     idle: Mutex<Vec<(Instant, Connection)>>,
     /// A permit for each question. Messages need none, so that they never wait for questions.
@@ -103,7 +105,12 @@ pub(crate) struct PeerConnections {
 impl Default for PeerConnections {
     fn default() -> Self {
         let questions = Semaphore::new(CONNECTIONS_MAX);
-        Self { writers: Mutex::default(), idle: Mutex::default(), questions }
+        Self {
+            writers: Mutex::default(),
+            caller: Mutex::default(),
+            idle: Mutex::default(),
+            questions,
+        }
     }
 }
 

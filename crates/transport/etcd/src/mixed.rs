@@ -162,6 +162,10 @@ impl Transport for Mixed {
         self.transports.native.reports_connections()
     }
 
+    fn is_inbound_only(&self, peer: NodeId) -> bool {
+        self.transports.chosen(peer).unwrap_or(&*self.transports.native).is_inbound_only(peer)
+    }
+
     fn traffic(&self, peer: NodeId) -> Option<Traffic> {
         let both = [self.transports.native.traffic(peer), self.transports.etcd.traffic(peer)];
         both.into_iter().flatten().reduce(|one, other| Traffic {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{Request, StatusCode};
+use axum::http::{HeaderMap, Request, StatusCode};
 use state::Member;
 use tls::{Connector, Settings};
 use tokio::time;
@@ -14,7 +14,7 @@ use units::{ClusterId, NodeId};
 use crate::connection::{self, Connection, DialError, Reply};
 use crate::wire::{self, MEMBERS_PATH, PROBING_PATH, STANDING_PATH, VERSION_PATH};
 
-/// Asks peers which program they run. Its requests change nothing in the peer.
+/// Asks peers which program they run.
 #[derive(Clone, Debug)]
 pub struct Prober {
     connector: Connector,
@@ -80,10 +80,19 @@ impl Prober {
     ///
     /// When no member answers. The error is [`ProbeError::Absent`] only if that is so for all URLs.
     pub async fn probe(&self, urls: &[String]) -> Result<Probed, ProbeError> {
+        self.probe_as(urls, &HeaderMap::new()).await
+    }
+
+    /// Like [`probe`](Self::probe), but introduces this member, in case the peer cannot dial it.
+    pub(crate) async fn probe_as(
+        &self,
+        urls: &[String],
+        own: &HeaderMap,
+    ) -> Result<Probed, ProbeError> {
         let mut absent = "the peer has no URL".to_owned();
         let mut failed = None;
         for url in urls {
-            match self.probe_at(url).await {
+            match self.probe_at(url, own).await {
                 answer @ (Ok(_) | Err(ProbeError::Unavailable(_))) => return answer,
                 Err(ProbeError::Failed(why)) => failed = Some(format!("{url}: {why}")),
                 Err(ProbeError::Absent(why)) => absent = format!("{url}: {why}"),
@@ -92,7 +101,7 @@ impl Prober {
         Err(failed.map_or(ProbeError::Absent(absent), ProbeError::Failed))
     }
 
-    async fn probe_at(&self, url: &str) -> Result<Probed, ProbeError> {
+    async fn probe_at(&self, url: &str, own: &HeaderMap) -> Result<Probed, ProbeError> {
         let connection = match Connection::open(&self.connector, url).await {
             Ok(connection) => connection,
             Err(DialError::Absent(why)) => return Err(ProbeError::Absent(why)),
@@ -100,7 +109,7 @@ impl Prober {
         };
         // A member that is busy or frozen must not pass for one that has stopped.
         let silent = || ProbeError::Failed(format!("no answer within {:?}", self.timeout));
-        time::timeout(self.timeout, identify(connection, &self.expected))
+        time::timeout(self.timeout, identify(connection, &self.expected, own))
             .await
             .map_err(|_| silent())?
     }
@@ -110,6 +119,7 @@ impl Prober {
 async fn identify(
     mut connection: Connection,
     expected: &ExpectedCluster,
+    own: &HeaderMap,
 ) -> Result<Probed, ProbeError> {
     let reply = page(&mut connection, VERSION_PATH).await?;
     if reply.status == StatusCode::SERVICE_UNAVAILABLE {
@@ -117,7 +127,10 @@ async fn identify(
     }
     let versions = wire::read_versions(&reply.body).filter(|_| reply.status == StatusCode::OK);
     let versions = versions.ok_or_else(|| unexpected(VERSION_PATH, &reply))?;
-    let reply = page(&mut connection, STANDING_PATH).await?;
+    let request =
+        own.iter().fold(Request::get(STANDING_PATH), |it, (name, value)| it.header(name, value));
+    let reply = connection.exchange(request, Body::empty()).await;
+    let reply = reply.map_err(|why| ProbeError::Failed(format!("{STANDING_PATH}: {why}")))?;
     let program = match reply.status {
         StatusCode::OK => match wire::read_standing(&reply.body) {
             Some(standing) => PeerProgram::Etcdd(standing),

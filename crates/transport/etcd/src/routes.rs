@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tls::innermost;
 use tokio::time;
 use tracing::warn;
+use transport::PeerProgram;
 use units::NodeId;
 use upkeep::question::Answer;
 
@@ -158,6 +159,9 @@ impl PeerRoutes {
         let remote = self.peers.get(from);
         let remote =
             remote.ok_or_else(|| Rejection::new(StatusCode::NOT_FOUND, Refusal::Unknown))?;
+        let named = wire::header(&head.headers, SERVER_VERSION).and_then(wire::parse_version);
+        *remote.line.kept().caller.lock() =
+            head.extensions.get().copied().zip(named.map(PeerProgram::Etcd));
         Ok(Response::new(sending::open_stream(&remote.line, kind)))
     }
 
@@ -264,7 +268,19 @@ async fn probing(
     Ok(([(header::CONTENT_TYPE, JSON)], page).into_response())
 }
 
-async fn standing(State(routes): State<Arc<PeerRoutes>>) -> Result<Response, Rejection> {
-    let standing = routes.peers.local().dialer.standing().ok_or_else(Rejection::not_started)?;
+async fn standing(
+    State(routes): State<Arc<PeerRoutes>>,
+    head: Parts,
+) -> Result<Response, Rejection> {
+    let local = routes.peers.local();
+    let standing = local.dialer.standing().ok_or_else(Rejection::not_started)?;
+    if let Some(named) = head.headers.get(wire::STANDING)
+        && let Some(caller) = wire::introduction(&head.headers, local.options.id)
+        && caller.cluster == local.options.cluster
+        && let Some(remote) = routes.peers.get(caller.from)
+    {
+        let program = wire::read_standing(named.as_bytes()).map(PeerProgram::Etcdd);
+        *remote.line.kept().caller.lock() = head.extensions.get().copied().zip(program);
+    }
     Ok(([(header::CONTENT_TYPE, JSON)], wire::write_standing(standing)).into_response())
 }

@@ -30,6 +30,7 @@ pub(crate) const STANDING_PATH: &str = "/etcdd/standing";
 pub(crate) const CLUSTER_ID: &str = "x-etcd-cluster-id";
 pub(crate) const RAFT_TO: &str = "x-raft-to";
 pub(crate) const SERVER_VERSION: &str = "x-server-version";
+pub(crate) const STANDING: &str = "x-etcdd-standing";
 const MIN_CLUSTER_VERSION: &str = "x-min-cluster-version";
 const PEER_URLS: &str = "x-peerurls";
 const SERVER_FROM: &str = "x-server-from";
@@ -89,7 +90,7 @@ pub(crate) fn version_text([major, minor, patch]: [u16; 3]) -> String {
 }
 
 /// The three numbers of a semantic version, which may have a suffix such as `-rc.1`.
-fn parse_version(text: &str) -> Option<[u16; 3]> {
+pub(crate) fn parse_version(text: &str) -> Option<[u16; 3]> {
     let Version { major, minor, patch } = text.split(['-', '+']).next()?.parse::<Version>().ok()?;
     Some([major, minor, patch])
 }

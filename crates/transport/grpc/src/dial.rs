@@ -1,5 +1,6 @@
 //! Outgoing connections: one for each lane to a peer, one for requests, and one for each snapshot.
 
+use std::error::Error as _;
 use std::future::{Ready, ready};
 use std::io;
 use std::ops::{Deref, DerefMut};
@@ -40,6 +41,15 @@ pub(crate) async fn channel(line: &PeerLink) -> Result<Arc<Channel>, String> {
         Ok(channel)
     };
     line.attempt(connect).await
+}
+
+/// Drops the connection for requests if a call on it has failed because it is lost.
+pub(crate) fn forget_if_lost(line: &PeerLink, channel: &Arc<Channel>, status: &Status) {
+    // A status that the peer sent has no source. Another request may have replaced the lost
+    // connection already, and the new one must stay.
+    if status.source().is_some() && line.kept().is_some_and(|kept| Arc::ptr_eq(&kept, channel)) {
+        line.keep(None);
+    }
 }
 
 /// Opens a connection to the peer at the current URL, through a tunnel if gRPC does not pass. Call

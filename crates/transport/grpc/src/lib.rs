@@ -11,7 +11,8 @@
 //! [`Grpc::router`] beside its other HTTP paths. `proto/etcdd/peer/v1/peer.proto` defines the
 //! messages. An open lane moves from its gRPC stream to an upgraded connection without HTTP/2, if
 //! the peer and its HTTP server support that (`upgraded.rs`). Where a proxy does not pass gRPC,
-//! each connection runs through a tunnel of plain HTTP/1.1 (`tunnel.rs`).
+//! each connection runs through a tunnel of plain HTTP/1.1 (`tunnel.rs`). While a peer cannot be
+//! dialed, its frames use a connection that it has opened (`reverse.rs`).
 //!
 //! # What it is good for
 //!
@@ -20,7 +21,7 @@
 //!
 //! # Invariants
 //!
-//! - Each lane to each peer has a connection of its own, so that neither a full window nor a lost
+//! - Each lane to a dialed peer has its own connection, so that neither a full window nor a lost
 //!   packet of one lane delays another lane.
 //! - Frames wait only while their lane connects. If that fails, they are dropped.
 //! - Connections to a peer are opened one after the other. If one cannot be opened, no other is
@@ -52,6 +53,7 @@ mod dial;
 pub mod fuzzing;
 mod lane;
 mod link;
+mod reverse;
 mod service;
 mod snapshot;
 mod transport;
@@ -59,6 +61,8 @@ mod tunnel;
 mod upgraded;
 mod wire;
 
-pub use links::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
+pub use links::{
+    CALL_TIMEOUT, CONNECT_TIMEOUT, ConnectionSource, Options, SNAPSHOT_BYTES_PER_SECOND,
+};
 
 pub use self::transport::Grpc;

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use links::Introduction;
+use links::{BATCH_BYTES_MAX, Introduction, Options};
 use parking_lot::Mutex;
 use tls::Connector;
 use tokio::io::DuplexStream;
@@ -21,13 +21,17 @@ use urls::{Target, Url};
 use crate::wire;
 
 /// How long a connection is idle before a ping tests it, and how long the answer may take.
-/// A peer that has vanished is noticed within five seconds, as in etcd.
-pub(crate) const TEST_INTERVAL: Duration = Duration::from_secs(2);
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// A peer that has vanished is noticed within five seconds, as in etcd. The timeout outlasts a
+/// partition of three seconds, after which TCP retransmits the ping at about 3.3 s.
+pub(crate) const TEST_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Flow-control window of a stream and of a connection, in bytes: a round trip of 32 ms at 1
 /// Gbit/s.
 pub(crate) const WINDOW_BYTES: u32 = 4 << 20;
+
+/// The most bytes that tags and lengths add to the frames of one message.
+const FRAMING_BYTES_MAX: usize = 16 << 10;
 
 /// Connects to peers. The connection for requests is stored and used again.
 pub(crate) struct Dialer {
@@ -46,6 +50,11 @@ pub(crate) type PeerLink = links::PeerLink<Dialer>;
 
 impl links::Dialer for Dialer {
     type Kept = Option<Arc<Channel>>;
+}
+
+/// The size limit of a message with frames.
+pub(crate) fn message_bytes_max(options: &Options) -> usize {
+    options.frame_bytes_max + BATCH_BYTES_MAX + FRAMING_BYTES_MAX
 }
 
 /// Reports each end of the peer's process, until the task is dropped.

@@ -14,10 +14,10 @@ use transport::Lane;
 use units::NodeId;
 
 use crate::link::{Dialer, Peers, admit};
-use crate::snapshot;
 use crate::wire;
 use crate::wire::generated::peer_server::Peer;
-use crate::wire::generated::{Answer, Batch, Nothing, Piece, Question, Verdict};
+use crate::wire::generated::{Answer, Batch, LaneBatch, Nothing, Piece, Question, Verdict};
+use crate::{reverse, snapshot};
 
 /// Serves `etcdd.peer.v1.Peer`.
 pub(crate) struct Service {
@@ -48,6 +48,15 @@ impl Peer for Service {
         let mut answer = Response::<Self::FramesStream>::new(Box::pin(answer));
         wire::offer_upgrade(answer.metadata_mut());
         Ok(answer)
+    }
+
+    type ReverseFramesStream = Pin<Box<dyn Stream<Item = Result<LaneBatch, Status>> + Send>>;
+
+    async fn reverse_frames(
+        &self,
+        request: Request<Nothing>,
+    ) -> Result<Response<Self::ReverseFramesStream>, Status> {
+        reverse::send(&self.peers, request).await.map(Response::new)
     }
 
     type EchoStream = Streaming<Nothing>;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
-use links::{BATCH_BYTES_MAX, LocalMember, Meters, Options};
+use links::{LocalMember, Meters, Options};
 use tls::{Connector, Settings};
 use tokio::runtime::Handle;
 use tonic::transport::Channel;
@@ -20,10 +20,7 @@ use crate::wire::generated::Question;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::peer_server::{PeerServer, SERVICE_NAME};
 use crate::{dial, tunnel};
-use crate::{lane, snapshot, upgraded, wire};
-
-/// The most bytes that tags and lengths add to the frames of one message.
-const FRAMING_BYTES_MAX: usize = 16 << 10;
+use crate::{lane, reverse, snapshot, upgraded, wire};
 
 /// Sends frames over gRPC. Its tasks run on the given Tokio runtime, and end when it is dropped.
 pub struct Grpc {
@@ -55,16 +52,17 @@ impl Grpc {
             for lane in Lane::ALL {
                 remote.spawn(lane::run(Arc::clone(&remote.line), lane));
             }
+            remote.spawn(reverse::run(Arc::clone(&remote.line)));
             remote.spawn(link::report_ends(Arc::clone(&remote.line)));
         });
         Self { peers: Arc::new(peers) }
     }
 
     /// The service for incoming connections. The owner of the peer port must serve it over HTTP/2.
-    /// Frames cost less if it also serves HTTP/1 with upgrades.
+    /// Frames cost less if it also serves HTTP/1 with upgrades. One-way links work if it adds a
+    /// [`ConnectionSource`](crate::ConnectionSource) to the extensions of each request.
     pub fn router(&self) -> Router {
-        let message_bytes_max =
-            self.peers.local().options.frame_bytes_max + BATCH_BYTES_MAX + FRAMING_BYTES_MAX;
+        let message_bytes_max = link::message_bytes_max(&self.peers.local().options);
         let service = PeerServer::new(Service::new(Arc::clone(&self.peers)))
             .max_decoding_message_size(message_bytes_max);
         let calls = Router::new().route_service(&format!("/{SERVICE_NAME}/{{*method}}"), service);
@@ -102,6 +100,10 @@ impl Transport for Grpc {
         true
     }
 
+    fn is_inbound_only(&self, peer: NodeId) -> bool {
+        self.peers.is_inbound_only(peer)
+    }
+
     fn traffic(&self, peer: NodeId) -> Option<Traffic> {
         self.peers.traffic(peer)
     }
@@ -130,12 +132,7 @@ async fn ask_over(
     let mut client = PeerClient::new(Channel::clone(channel))
         .max_decoding_message_size(line.local.options.frame_bytes_max);
     let answer = client.call(link::introduced(line, Question { request })).await;
-    // A status that the peer sent has no source. With one, the connection was lost.
-    let is_lost = answer.as_ref().is_err_and(|status| status.source().is_some());
-    // Another request may have replaced the lost connection already. The new one must stay.
-    if is_lost && line.kept().is_some_and(|kept| Arc::ptr_eq(&kept, channel)) {
-        line.keep(None);
-    }
+    let answer = answer.inspect_err(|status| dial::forget_if_lost(line, channel, status));
     answer.map(|answer| answer.into_inner().answer)
 }
 

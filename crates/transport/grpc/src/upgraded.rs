@@ -4,7 +4,7 @@
 //! ```text
 //!   sender                                                  receiver
 //!     ── GET /etcdd/frames, Upgrade, the metadata of Frames ──►
-//!     ◄── 101, then one byte at once and every two seconds ────
+//!     ◄── 101, then one byte at once and every second ─────────
 //!     ── length (4 bytes, big-endian) │ frame, and so on ─────►
 //!     ── the length 0xffffffff, for each later byte ──────────►
 //! ```

@@ -48,14 +48,16 @@ impl Attempts {
         if let Some(reason) = self.recent_failure() {
             return Err(reason);
         }
-        let outcome = connect.await;
+        let (began, outcome) = (Instant::now(), connect.await);
         if let Err(reason) = &outcome {
             let mut failure = self.failure.lock();
             let pause = match &*failure {
                 Some(former) => (former.pause * 2).min(PAUSE_MAX),
                 None => PAUSE_MIN,
             };
-            let retry_at = Instant::now() + pause;
+            // An attempt that has timed out has paused already. Another second without a SYN would
+            // prolong each partition.
+            let retry_at = (began + pause).max(Instant::now() + PAUSE_MIN);
             *failure = Some(Failure { reason: reason.clone(), pause, retry_at });
         }
         outcome

@@ -20,6 +20,8 @@
 //!   outcome.
 //! - A peer is reported as down only if it has no stream in either direction, and refuses
 //!   connections.
+//! - Frames use a connection that the peer has opened only while dialing fails, and only if its
+//!   [source](ConnectionSource) is trusted. Requests and snapshots never do.
 //! - A request and a snapshot have exactly one result, however they end.
 //! - A snapshot counts as arrived only if the receiver finds the length and checksum that the
 //!   sender computed, and the receiver's sink accepted it. etcd's protocol has neither length nor
@@ -29,13 +31,14 @@
 //!
 //! # What it does not know
 //!
-//! Sockets, addresses, certificates, and the contents of frames.
+//! Sockets, certificates, and the contents of frames.
 //!
 //! # Where to start
 //!
 //! [`Peers`], then [`PeerLink`].
 
 mod attempts;
+mod inbound;
 mod introduction;
 mod meter;
 mod options;
@@ -49,6 +52,7 @@ mod snapshot;
 pub mod suite;
 mod verdicts;
 
+pub use self::inbound::ConnectionSource;
 pub use self::introduction::{Introduction, Refusal, lane_name};
 pub use self::meter::{Meter, Meters};
 pub use self::options::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_PER_SECOND};
@@ -56,7 +60,7 @@ pub use self::peers::{Dialer, LocalMember, Peers};
 pub use self::presence::OpenStream;
 pub use self::question::{NoAnswer, answer};
 pub use self::queue::{BATCH_BYTES_MAX, Outgoing, Queue};
-pub use self::remote::{PeerLink, Remote};
+pub use self::remote::{InboundLink, PeerLink, Remote};
 pub use self::snapshot::{
     IncomingSnapshots, OutgoingSnapshot, PIECE_BYTES_MAX, Piece, SILENCE_MAX,
 };

@@ -14,7 +14,10 @@ use units::NodeId;
 use crate::question::Asked;
 use crate::snapshot::{self, OutgoingSnapshot};
 use crate::verdicts::Verdicts;
-use crate::{Introduction, Meters, Options, PeerLink, Refusal, Remote};
+use crate::{
+    ConnectionSource, InboundLink, Introduction, Meters, Options, Outgoing, PeerLink, Refusal,
+    Remote,
+};
 
 /// The most strangers: callers of this cluster that are not among this member's peers. Further
 /// ones are admitted when some of these have become peers or are gone.
@@ -100,7 +103,7 @@ impl<D: Dialer> Peers<D> {
         let table = self.table.read();
         let remote = table.peers.get(&id).or_else(|| table.strangers.get(&id)).cloned();
         let Some(former) = table.former.get(&id) else { return remote };
-        let is_connected = |remote: &Arc<Remote<D>>| remote.line.connected().is_some();
+        let is_connected = |remote: &Arc<Remote<D>>| remote.line.is_dialed();
         if is_connected(former) && !remote.as_ref().is_some_and(is_connected) {
             return Some(Arc::clone(former));
         }
@@ -120,7 +123,7 @@ impl<D: Dialer> Peers<D> {
             );
         }
         let remote = self.get(to).filter(|_| is_sendable);
-        if !remote.is_some_and(|remote| remote.line.queues[lane as usize].push(frame)) {
+        if !remote.is_some_and(|remote| remote.line.push(lane, frame)) {
             self.local.sink.unreachable(to);
         }
     }
@@ -166,6 +169,24 @@ impl<D: Dialer> Peers<D> {
         self.get(peer)?.line.connected()
     }
 
+    /// See [`transport::Transport::is_inbound_only`].
+    pub fn is_inbound_only(&self, peer: NodeId) -> bool {
+        self.get(peer).is_some_and(|remote| remote.line.is_inbound_only())
+    }
+
+    /// Offers a connection that the peer has opened, for the times when dialing it fails. Returns
+    /// the frames to send on it, by `Lane as usize`. They end when the link is replaced, or when
+    /// the peer is removed or gets other URLs. Returns `None` unless the caller is a trusted peer.
+    pub async fn offer_inbound(
+        &self,
+        from: NodeId,
+        source: ConnectionSource,
+    ) -> Option<(InboundLink<D>, [Outgoing; Lane::ALL.len()])> {
+        // A stranger has named its URLs itself, so they prove nothing.
+        let remote = self.table.read().peers.get(&from).cloned()?;
+        source.is_trusted_for(&remote.line.peer.urls).await.then(|| remote.line.attach_inbound())
+    }
+
     /// See [`transport::Transport::traffic`].
     pub fn traffic(&self, peer: NodeId) -> Option<Traffic> {
         self.local.meters.traffic(peer)
@@ -183,7 +204,7 @@ impl<D: Dialer> Peers<D> {
                 Some(remote) if remote.line.peer == *peer => remote,
                 replaced => {
                     let remote = self.start(peer.clone(), replaced.as_deref());
-                    let working = replaced.filter(|former| former.line.connected().is_some());
+                    let working = replaced.filter(|former| former.line.is_dialed());
                     table.former.extend(working.map(|former| (peer.id, former)));
                     remote
                 }

@@ -13,9 +13,10 @@ use tracing::{info, warn};
 use transport::{CallError, Lane, Peer};
 
 use crate::attempts::Attempts;
+use crate::inbound::LaneRoutes;
 use crate::presence::{OpenStream, Presence};
 use crate::question::Asked;
-use crate::{Dialer, LocalMember, Meter, Queue, lane_name};
+use crate::{Dialer, LocalMember, Meter, Outgoing, Queue, lane_name};
 
 /// The most requests to one peer that wait for an answer.
 const CALLS_MAX: usize = 1024;
@@ -39,8 +40,9 @@ pub struct PeerLink<D: Dialer> {
     pub meter: Arc<Meter>,
     /// The queue of each lane, by `Lane as usize`.
     pub queues: [Arc<Queue>; Lane::ALL.len()],
-    /// Since when each lane is connected, by `Lane as usize`.
-    open: Mutex<[Option<Instant>; Lane::ALL.len()]>,
+    /// The same for the frames that use an [`InboundLink`].
+    inbound_queues: [Arc<Queue>; Lane::ALL.len()],
+    routes: Mutex<LaneRoutes>,
     /// How many URLs were tried without success. Selects the peer's URL for the next attempt.
     next_url: AtomicUsize,
     attempts: Attempts,
@@ -48,6 +50,19 @@ pub struct PeerLink<D: Dialer> {
     kept: watch::Sender<D::Kept>,
     calls: Arc<Semaphore>,
     sends_snapshot: AtomicBool,
+}
+
+/// Keeps a peer's connection available for sending, until this is dropped.
+#[must_use]
+pub struct InboundLink<D: Dialer> {
+    line: Arc<PeerLink<D>>,
+    number: u64,
+}
+
+impl<D: Dialer> Drop for InboundLink<D> {
+    fn drop(&mut self) {
+        self.line.detach_inbound(self.number);
+    }
 }
 
 impl<D: Dialer> Remote<D> {
@@ -58,8 +73,9 @@ impl<D: Dialer> Remote<D> {
             local,
             peer,
             queues: Lane::ALL.map(|_| Arc::new(Queue::new(Arc::clone(&meter)))),
+            inbound_queues: Lane::ALL.map(|_| Arc::new(Queue::new(Arc::clone(&meter)))),
             meter,
-            open: Mutex::default(),
+            routes: Mutex::default(),
             next_url: AtomicUsize::new(0),
             attempts: Attempts::default(),
             presence: former.map(|former| former.line.presence.clone()).unwrap_or_default(),
@@ -114,28 +130,93 @@ impl<D: Dialer> Remote<D> {
     }
 }
 
+impl<D: Dialer> Drop for Remote<D> {
+    /// Ends the streams of the inbound link. The peer is removed, or must prove its new host.
+    fn drop(&mut self) {
+        self.line.inbound_queues.iter().for_each(|queue| drop(queue.continued()));
+    }
+}
+
 impl<D: Dialer> PeerLink<D> {
     /// For how long the peer has been connected, on the lanes that raft cannot do without.
     pub fn connected(&self) -> Option<Duration> {
-        connected_since(&self.open.lock()).map(|since| since.elapsed())
+        self.routes.lock().connected_since().map(|since| since.elapsed())
     }
 
-    /// Whether this lane is connected.
+    /// Whether this lane has a dialed connection.
     pub fn is_open(&self, lane: Lane) -> bool {
-        self.open.lock()[lane as usize].is_some()
+        self.routes.lock().dialed[lane as usize].is_some()
     }
 
-    /// Sets since when this lane is connected, or `None` if it is not.
+    /// Sets since when this lane has a dialed connection, or `None` if it has none.
     pub fn set_open(&self, lane: Lane, since: Option<Instant>) {
         if since.is_some() {
             self.attempts.succeeded();
         }
+        self.update_routes(lane, |routes| {
+            routes.dialed[lane as usize] = since;
+            routes.dial_failed[lane as usize] &= since.is_none();
+        });
+    }
+
+    /// Whether the peer is connected without the help of an inbound link.
+    pub(crate) fn is_dialed(&self) -> bool {
+        self.is_open(Lane::Heartbeat) && self.is_open(Lane::Append)
+    }
+
+    /// Whether the last attempt has failed, and no lane has a dialed connection.
+    pub fn dial_fails(&self) -> bool {
+        self.routes.lock().dial_failed == [true; Lane::ALL.len()]
+    }
+
+    /// Whether dialing fails although the peer has connected, trusted or not.
+    pub(crate) fn is_inbound_only(&self) -> bool {
+        self.dial_fails() && (self.presence.has_streams() || self.connected().is_some())
+    }
+
+    /// Queues a frame. Returns `false` if it is dropped.
+    pub(crate) fn push(&self, lane: Lane, frame: Bytes) -> bool {
+        let uses_inbound = self.routes.lock().uses_inbound(lane);
+        let queues = if uses_inbound { &self.inbound_queues } else { &self.queues };
+        queues[lane as usize].push(frame)
+    }
+
+    /// Replaces the inbound link. Also returns the frames for it, by `Lane as usize`.
+    pub(crate) fn attach_inbound(
+        self: &Arc<Self>,
+    ) -> (InboundLink<D>, [Outgoing; Lane::ALL.len()]) {
+        self.clear_inbound();
+        self.update_routes(Lane::Heartbeat, |routes| {
+            routes.inbound = Some(Instant::now());
+            routes.inbound_number += 1;
+            let link = InboundLink { line: Arc::clone(self), number: routes.inbound_number };
+            (link, self.inbound_queues.each_ref().map(Queue::outgoing))
+        })
+    }
+
+    fn detach_inbound(&self, number: u64) {
+        let was_current = self.update_routes(Lane::Heartbeat, |routes| {
+            routes.inbound_number == number && routes.inbound.take().is_some()
+        });
+        if was_current {
+            self.clear_inbound();
+        }
+    }
+
+    fn clear_inbound(&self) {
+        if self.inbound_queues.iter().filter(|queue| queue.clear()).count() > 0 {
+            self.local.sink.unreachable(self.peer.id);
+        }
+    }
+
+    /// Changes the routes because of an event on this lane, and reports the effect.
+    fn update_routes<T>(&self, lane: Lane, change: impl FnOnce(&mut LaneRoutes) -> T) -> T {
         // The lock is held for both checks, so that only one lane's task reports a change.
-        let mut open = self.open.lock();
-        let was_connected = connected_since(&open).is_some();
-        open[lane as usize] = since;
-        let is_connected = connected_since(&open).is_some();
-        drop(open);
+        let mut routes = self.routes.lock();
+        let was_connected = routes.connected_since().is_some();
+        let result = change(&mut routes);
+        let is_connected = routes.connected_since().is_some();
+        drop(routes);
         if is_connected != was_connected {
             self.local.sink.connection_changed(self.peer.id);
         }
@@ -149,6 +230,7 @@ impl<D: Dialer> PeerLink<D> {
                 "peer became inactive (message send to peer failed)"
             );
         }
+        result
     }
 
     /// Counts a stream that this member has opened to the peer.
@@ -203,6 +285,9 @@ impl<D: Dialer> PeerLink<D> {
             let outcome = connect.await;
             if outcome.is_err() {
                 self.try_next_url();
+                self.update_routes(Lane::Heartbeat, |routes| {
+                    routes.dial_failed = routes.dialed.map(|since| since.is_none());
+                });
             }
             outcome
         };
@@ -241,8 +326,4 @@ impl<D: Dialer> PeerLink<D> {
     pub(crate) fn end_snapshot(&self) {
         self.sends_snapshot.store(false, Ordering::Release);
     }
-}
-
-fn connected_since(open: &[Option<Instant>; Lane::ALL.len()]) -> Option<Instant> {
-    Some(open[Lane::Heartbeat as usize]?.max(open[Lane::Append as usize]?))
 }

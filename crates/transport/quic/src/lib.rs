@@ -59,8 +59,10 @@ mod congestion;
 mod dialer;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod lanes;
 mod link;
 mod question;
+mod reverse;
 mod service;
 mod snapshot;
 mod transport;

@@ -4,15 +4,16 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures_util::StreamExt;
-use links::{Introduction, Outgoing, Refusal};
-use quinn::{Connection, ConnectionError, SendStream};
+use links::{Introduction, Refusal};
+use quinn::{Connection, ConnectionError};
 use tokio::time;
 use tracing::{info, warn};
 use transport::Lane;
 use urls::Url;
 
 use crate::dialer::{PeerLink, Way};
+use crate::lanes::{fill, lanes, lost};
+use crate::reverse;
 use crate::wire::{self, Broken};
 use crate::words::in_words;
 
@@ -20,14 +21,6 @@ use crate::words::in_words;
 /// entries, and snapshots are the least urgent.
 pub(crate) const QUESTION_PRIORITY: i32 = 2;
 pub(crate) const SNAPSHOT_PRIORITY: i32 = 0;
-
-fn priority(lane: Lane) -> i32 {
-    match lane {
-        Lane::Heartbeat => 3,
-        Lane::Append => 2,
-        Lane::Bulk => 1,
-    }
-}
 
 /// Why a connection ended, or could not be opened.
 struct End {
@@ -81,10 +74,11 @@ async fn session(line: &PeerLink, life: u64) -> String {
             Err(broken) => Err(ended(&connection, broken).reason(line)),
         }
     };
-    let (connection, peers_life, [heartbeat, append, bulk]) = match line.attempt(connect).await {
-        Ok(connected) => connected,
-        Err(why) => return why,
-    };
+    let (connection, peers_life, [mut heartbeat, mut append, mut bulk]) =
+        match line.attempt(connect).await {
+            Ok(connected) => connected,
+            Err(why) => return why,
+        };
     let now = Some(Instant::now());
     Lane::ALL.into_iter().for_each(|lane| line.set_open(lane, now));
     line.keep(Way::Open { connection: connection.clone(), life: peers_life });
@@ -96,11 +90,11 @@ async fn session(line: &PeerLink, life: u64) -> String {
     );
     let outgoing = |lane: Lane| line.queues[lane as usize].outgoing();
     let broken = tokio::select! {
-        broken = fill(heartbeat, outgoing(Lane::Heartbeat)) => broken,
-        broken = fill(append, outgoing(Lane::Append)) => broken,
-        broken = fill(bulk, outgoing(Lane::Bulk)) => broken,
-        // A lane without frames does not notice that the connection has ended.
-        error = connection.closed() => lost(error),
+        broken = fill(&mut heartbeat, outgoing(Lane::Heartbeat)) => broken,
+        broken = fill(&mut append, outgoing(Lane::Append)) => broken,
+        broken = fill(&mut bulk, outgoing(Lane::Bulk)) => broken,
+        // This also notices the end of the connection, which a lane without frames does not.
+        Err(broken) = reverse::receive(line, &connection) => broken,
     };
     ended(&connection, broken).reason(line)
 }
@@ -129,29 +123,6 @@ async fn connect(line: &PeerLink, life: u64) -> Result<(Connection, u64), End> {
     }
 }
 
-/// Opens a stream for each lane. The result is indexed by `Lane as usize`.
-async fn lanes(connection: &Connection) -> Result<[SendStream; Lane::ALL.len()], Broken> {
-    let [heartbeat, append, bulk] = Lane::ALL.map(|lane| open(connection, lane));
-    Ok([heartbeat.await?, append.await?, bulk.await?])
-}
-
-async fn open(connection: &Connection, lane: Lane) -> Result<SendStream, Broken> {
-    let mut stream = connection.open_uni().await.map_err(lost)?;
-    stream.set_priority(priority(lane)).map_err(|error| Broken::Lost(error.to_string()))?;
-    stream.write_all(&[wire::lane_byte(lane)]).await?;
-    Ok(stream)
-}
-
-/// Sends a lane's frames in batches, until that fails.
-async fn fill(mut stream: SendStream, mut outgoing: Outgoing) -> Broken {
-    while let Some(frames) = outgoing.next().await {
-        if let Err(error) = stream.write_all_chunks(&mut wire::write_batch(frames)).await {
-            return error.into();
-        }
-    }
-    Broken::Lost("a newer connection has replaced this one".to_owned())
-}
-
 /// Why the connection has ended. If it has not ended yet, closes it because of `broken`.
 fn ended(connection: &Connection, broken: Broken) -> End {
     let end = match connection.close_reason() {
@@ -167,10 +138,6 @@ fn ended(connection: &Connection, broken: Broken) -> End {
         return End { why: "the peer closed the connection".to_owned(), ..end };
     }
     end
-}
-
-pub(crate) fn lost(error: ConnectionError) -> Broken {
-    Broken::Lost(in_words(&error))
 }
 
 impl End {

@@ -10,7 +10,8 @@ use transport::CallError;
 use units::NodeId;
 
 use crate::dialer::{PeerLink, Peers};
-use crate::link::{self, QUESTION_PRIORITY, lost};
+use crate::lanes::lost;
+use crate::link::{self, QUESTION_PRIORITY};
 use crate::wire::{self, Broken};
 
 /// The first byte of an answer: whether there is one.

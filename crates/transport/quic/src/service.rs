@@ -21,11 +21,11 @@ use transport::Lane;
 use units::NodeId;
 
 use crate::dialer::{Dialer, Peers, Way};
-use crate::link::lost;
+use crate::lanes::lost;
 use crate::tunnel::QuicTunnel;
 use crate::wire::{self, Broken};
 use crate::words::handshake_in_words;
-use crate::{question, snapshot, tuning};
+use crate::{question, reverse, snapshot, tuning};
 
 /// The most incoming connections at a time, including those whose handshake is not complete. Each
 /// peer and each tunnel needs one. The limit protects this member against a flood of connections.
@@ -239,6 +239,7 @@ impl Service {
         let room = Arc::new(Semaphore::new(self.peers.local().options.frame_bytes_max));
         let mut lanes = [false; Lane::ALL.len()];
         let mut streams: JoinSet<Result<(), Broken>> = JoinSet::new();
+        streams.spawn(reverse::send(Arc::clone(&self.peers), connection.clone(), from));
         loop {
             let opened = tokio::select! {
                 lane = connection.accept_uni() => Opened::Lane(lane.map_err(lost)?),

@@ -114,6 +114,10 @@ impl Transport for Quic {
         true
     }
 
+    fn is_inbound_only(&self, peer: NodeId) -> bool {
+        self.peers.is_inbound_only(peer)
+    }
+
     fn traffic(&self, peer: NodeId) -> Option<Traffic> {
         self.peers.traffic(peer)
     }

@@ -76,7 +76,8 @@ impl Transports {
     pub(super) async fn keep_probing(self: Arc<Self>, route: Arc<PeerRoute>) {
         let (id, mut backoff, mut complained) = (route.peer.id, PAUSE_MIN, String::new());
         loop {
-            match self.prober.probe(&route.peer.urls).await {
+            let own = self.etcd.introduction().unwrap_or_default();
+            match self.prober.probe_as(&route.peer.urls, &own).await {
                 Ok(probed) => {
                     complained.clear();
                     self.record(&route, probed.program);
@@ -84,7 +85,14 @@ impl Transports {
                 // A busy peer can miss a probe. Its connection shows that it has not restarted.
                 Err(_) if self.is_connected(id) => {}
                 Err(error) => {
-                    route.native_disconnected();
+                    match self.etcd.inbound_program(id).await {
+                        Some(program @ PeerProgram::Etcd(_)) => self.record(&route, program),
+                        // Without a link, the etcdd that sent the probe may have exited.
+                        Some(program) if self.native.is_inbound_only(id) => {
+                            self.record(&route, program)
+                        }
+                        _ => route.native_disconnected(),
+                    }
                     // Each reason is logged once, because a peer that is away would fill the log.
                     let why = error.to_string();
                     if why != complained {

@@ -28,7 +28,7 @@ use crate::service::IncomingLane;
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// A connection is closed after so many whole intervals between pings without a byte.
-const SILENT_INTERVALS_MAX: u32 = 2;
+const SILENT_INTERVALS_MAX: u32 = 5;
 
 /// Serves the path for upgrades. The lanes end when the last clone of the router is dropped.
 pub(crate) fn router(peers: Arc<Peers>) -> Router {

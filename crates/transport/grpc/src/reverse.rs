@@ -1,0 +1,84 @@
+//! Frames against the direction of a connection, for a peer that cannot dial this member.
+//!
+//! Each member keeps a `ReverseFrames` call open on its connection for requests. The call is idle
+//! while the peer's own connections work.
+
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use links::ConnectionSource;
+use tokio::time::sleep;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
+use tracing::debug;
+use transport::Lane;
+
+use crate::dial;
+use crate::link::{PeerLink, Peers, admit, introduced, message_bytes_max};
+use crate::wire::generated::peer_client::PeerClient;
+use crate::wire::generated::{LaneBatch, Nothing};
+
+/// The pause after a peer has declined. It accepts once it has applied this member's new URLs, or
+/// has been upgraded.
+const DECLINED_PAUSE: Duration = Duration::from_secs(1);
+
+/// Receives the peer's frames until the task is dropped.
+pub(crate) async fn run(line: Arc<PeerLink>) {
+    loop {
+        line.pause().await;
+        // Only the lanes try to reach a peer that is away. They also log why that fails.
+        if line.is_open(Lane::Heartbeat)
+            && let Ok(channel) = dial::channel(&line).await
+            && let Err(status) = receive(&line, &channel).await
+        {
+            debug!("remote-peer-id" = %line.peer.id, "error" = %status, "a reverse stream ended");
+            dial::forget_if_lost(&line, &channel, &status);
+            if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) {
+                sleep(DECLINED_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// The response to a peer's call.
+pub(crate) async fn send(
+    peers: &Peers,
+    request: Request<Nothing>,
+) -> Result<BoxStream<'static, Result<LaneBatch, Status>>, Status> {
+    let from = admit(peers, request.metadata())?;
+    let untrusted = || {
+        Status::permission_denied(
+            "the caller has no certificate, and is not at its peer URL's host",
+        )
+    };
+    let source = *request.extensions().get::<ConnectionSource>().ok_or_else(untrusted)?;
+    let (link, mut lanes) = peers.offer_inbound(from, source).await.ok_or_else(untrusted)?;
+    let batches = stream::poll_fn(move |context| {
+        let _kept = &link;
+        // The most urgent lane comes first.
+        for (lane, outgoing) in (0..).zip(&mut lanes) {
+            if let Poll::Ready(frames) = outgoing.poll_next_unpin(context) {
+                return Poll::Ready(frames.map(|frames| Ok(LaneBatch { lane, frames })));
+            }
+        }
+        Poll::Pending
+    });
+    Ok(batches.boxed())
+}
+
+async fn receive(line: &PeerLink, channel: &Channel) -> Result<(), Status> {
+    let mut client = PeerClient::new(channel.clone())
+        .max_decoding_message_size(message_bytes_max(&line.local.options));
+    let mut batches = client.reverse_frames(introduced(line, Nothing {})).await?.into_inner();
+    while let Some(LaneBatch { lane, frames }) = batches.message().await? {
+        let lane = Lane::ALL.get(lane as usize).ok_or_else(|| Status::internal("unknown lane"))?;
+        for frame in frames {
+            line.meter.received(frame.len());
+            line.local.sink.frame(line.peer.id, *lane, frame);
+        }
+    }
+    Ok(())
+}
