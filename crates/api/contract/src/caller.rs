@@ -30,6 +30,10 @@ pub struct Caller {
     /// What the client does after the refusal [`proto::DIVERTED`]. Code that makes a further call
     /// after one that had an effect must reset this, because the client would repeat both.
     pub failover: Failover,
+    /// Whether the client wants a member that cannot serve to end its watch and keep-alive streams.
+    pub moves_streams: bool,
+    /// Whether the client wants a [resume point](proto::RESUME_POINT) after each compaction.
+    pub wants_resume_points: bool,
 }
 
 /// What a client does when a member sends it away.
@@ -50,12 +54,16 @@ impl Failover {
     /// The behaviour of the client that sends this metadata.
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Self {
-        let known = headers.keys().find_map(|name| match name.as_str() {
-            proto::GO_CLIENT_HEADER => Some(Self::NextEndpoint),
-            proto::FAILOVER_HEADER => Some(Self::OtherEndpoint),
-            _ => None,
-        });
-        known.unwrap_or_default()
+        let mut found = Self::Unknown;
+        for name in headers.keys() {
+            match name.as_str() {
+                // Go's client retries in its own way, also if the application has opted in.
+                proto::GO_CLIENT_HEADER => return Self::NextEndpoint,
+                proto::FAILOVER_HEADER => found = Self::OtherEndpoint,
+                _ => {}
+            }
+        }
+        found
     }
 }
 
@@ -71,6 +79,8 @@ impl Caller {
             timeout: None,
             traces: Traces::default(),
             failover: Failover::Unknown,
+            moves_streams: false,
+            wants_resume_points: false,
         }
     }
 

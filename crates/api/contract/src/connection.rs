@@ -15,7 +15,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use budget::{Grant, Holder, Purpose};
 use proto::Reason;
@@ -57,7 +57,7 @@ const OPEN: &str = "the semaphore is never closed";
 
 /// Facts about a connection that are known before its first request. A server starts from the
 /// default, which has an unused budget, and sets the facts that it knows.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 #[non_exhaustive]
 pub struct Connection {
     /// The client's address; `None` for a Unix socket.
@@ -68,6 +68,20 @@ pub struct Connection {
     pub is_secure: bool,
     /// The memory that its requests and answers take.
     pub budget: ConnectionBudget,
+    /// When the connection was opened.
+    pub opened: Instant,
+}
+
+impl Default for Connection {
+    fn default() -> Self {
+        Self {
+            address: None,
+            certificate: None,
+            is_secure: false,
+            budget: ConnectionBudget::default(),
+            opened: Instant::now(),
+        }
+    }
 }
 
 impl Connection {

@@ -46,6 +46,7 @@ pub(crate) fn detached(caller: &Caller) -> Caller {
     detached.token.clone_from(&caller.token);
     detached.requires_leader = caller.requires_leader;
     detached.is_forwarded = caller.is_forwarded;
+    detached.moves_streams = caller.moves_streams;
     detached
 }
 

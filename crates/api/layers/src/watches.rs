@@ -19,6 +19,7 @@
 
 mod batch;
 mod feed;
+mod feed_task;
 mod request;
 mod ring;
 mod stream;
@@ -40,8 +41,8 @@ use crate::upstream::detached;
 ///
 /// The upstream checks the permission of each new watcher, in a linearizable read. A progress
 /// request takes such a read, too, and is answered when all watchers of its stream have all events
-/// up to that revision. If an upstream watcher fails, the streams that use it end with
-/// `Unavailable`.
+/// up to that revision. If an upstream watcher loses its member, it resumes without its clients
+/// noticing. If it cannot resume, the streams that use it end with `Unavailable`.
 #[must_use]
 pub fn merge_watches(services: Services) -> Services {
     merge_watches_counted(services, Arc::default())

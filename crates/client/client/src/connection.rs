@@ -95,7 +95,15 @@ impl MemberConnection {
         let requests = requests.map(move |one| one.and_then(checked)).boxed();
         let (failed, failure) = oneshot::channel();
         let mut failure = failure.fuse();
-        let request = self.request(caller, Outgoing { requests, failed: Some(failed) })?;
+        let mut request = self.request(caller, Outgoing { requests, failed: Some(failed) })?;
+        let metadata = request.metadata_mut();
+        // A proxy cannot renew its caller's token, so it may be unable to reopen the stream.
+        if method == Method::WatchWatch && caller.token.is_some() && !caller.moves_streams {
+            metadata.remove(proto::FAILOVER_HEADER);
+        }
+        if caller.wants_resume_points {
+            metadata.insert(proto::RESUME_POINTS_HEADER, MetadataValue::from_static("true"));
+        }
         let mut grpc = self.ready().await?;
         let opening = grpc.streaming(request, method.route(), ProstCodec::<Q, A>::new());
         let response = tokio::select! {

@@ -82,6 +82,16 @@ pub enum Event {
         /// The stream.
         stream: StreamId,
     },
+    /// Asks for a [resume point](LazyResponse::is_resume_point) immediately.
+    ResumePoint {
+        /// The stream.
+        stream: StreamId,
+    },
+    /// Asks for a resume point after each compaction.
+    ResumePointsAfterCompactions {
+        /// The stream.
+        stream: StreamId,
+    },
     /// The store was replaced by a snapshot. The changes in between are only in the engine, if they
     /// are not compacted.
     Restored {

@@ -123,7 +123,7 @@ impl Hub {
             Event::Cancel { stream, id } => self.cancel(stream, id),
             Event::Changed { changes } => changes.into_iter().for_each(|one| self.changed(one)),
             Event::Close { stream } => self.close(stream),
-            Event::Compacted { revision } => self.compacted = self.compacted.max(revision),
+            Event::Compacted { revision } => self.compact(revision),
             Event::Create { stream, create } => self.create(now, stream, create),
             Event::Limit { bytes } => self.queued.limit = bytes,
             Event::Open { stream } => {
@@ -134,6 +134,10 @@ impl Hub {
             Event::ReadDone { token, outcome } => self.read_done(token, outcome),
             Event::Receipt { stream } => self.receipt(stream),
             Event::Restored { revision, compacted } => self.restored(revision, compacted),
+            Event::ResumePoint { stream } => self.resume_point(stream),
+            Event::ResumePointsAfterCompactions { stream } => {
+                self.streams.entry(stream).and_modify(|stream| stream.wants_resume_points = true);
+            }
             Event::Taken { stream, cost } => self.taken(stream, cost),
             Event::Unlisted { unlisted, snapshot } => self.unlisted(now, &unlisted, snapshot),
         }
@@ -279,8 +283,28 @@ impl Hub {
     fn receipt(&mut self, id: StreamId) {
         if self.streams.contains_key(&id) {
             let response = Response { id: NO_WATCHER, revision: Revision(0), body: Body::Progress };
-            self.enqueue(id, LazyResponse { response, stored: None, is_receipt: true });
+            self.enqueue(id, LazyResponse { is_receipt: true, ..response.into() });
         }
+    }
+
+    fn compact(&mut self, revision: Revision) {
+        if revision <= self.compacted {
+            return;
+        }
+        self.compacted = revision;
+        let wanting = self.streams.iter().filter(|(_, it)| it.wants_resume_points && it.has_room());
+        for id in wanting.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.resume_point(id);
+        }
+    }
+
+    fn resume_point(&mut self, id: StreamId) {
+        let Some(stream) = self.streams.get(&id) else { return };
+        // A watcher that starts at the next revision resumes there, too.
+        let is_known = stream.is_synced(self.revision.next());
+        let revision = if is_known { self.revision } else { Revision(0) };
+        let response = Response { id: NO_WATCHER, revision, body: Body::Progress };
+        self.enqueue(id, LazyResponse { is_resume_point: true, ..response.into() });
     }
 
     /// Queues a watcher for a step of catching up that begins with the revision `next`.
@@ -585,7 +609,7 @@ impl Hub {
         watcher.quiet = false;
         let body = Body::Events(watcher.delivery(picked));
         let response = Response { id: key.1, revision: self.revision, body };
-        self.enqueue(key.0, LazyResponse { response, stored, is_receipt: false });
+        self.enqueue(key.0, LazyResponse { stored, ..response.into() });
     }
 
     fn deliver(&mut self, id: StreamId, name: WatchId, body: Body) {

@@ -34,11 +34,14 @@ pub struct LazyResponse {
     pub stored: Option<Arc<StoredEvents>>,
     /// Whether this answers [`Receipt`](crate::Event::Receipt). It is then not for the client.
     pub is_receipt: bool,
+    /// Whether this is a progress response that the client did not request. All watchers of the
+    /// stream can resume after its revision, unless that is 0.
+    pub is_resume_point: bool,
 }
 
 impl From<Response> for LazyResponse {
     fn from(response: Response) -> Self {
-        Self { response, stored: None, is_receipt: false }
+        Self { response, stored: None, is_receipt: false, is_resume_point: false }
     }
 }
 

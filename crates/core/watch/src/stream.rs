@@ -53,6 +53,8 @@ pub(crate) struct Stream {
     pub(crate) has_turn: bool,
     /// The time of the next progress responses; `None` if no watcher has asked for them.
     pub(crate) progress_at: Option<Time>,
+    /// Whether the stream gets a resume point after each compaction.
+    pub(crate) wants_resume_points: bool,
     /// The responses in the queue, and their cost.
     responses: usize,
     bytes: usize,

@@ -439,6 +439,22 @@ fn progress_on_demand_is_for_the_whole_stream_and_after_its_events() {
 }
 
 #[test]
+fn a_resume_point_has_a_revision_only_if_every_watcher_can_resume_after_it() {
+    let mut world = World::with_ring(0);
+    world.put_each(["a", "x", "x"]);
+    world.create(create("a", "", 2));
+    world.create(create("b", "", 5));
+    world.handle(Event::ResumePoint { stream: STREAM });
+    assert_eq!(world.said(), ["0 created (4)", "1 created (4)", "-1 progress (0)"]);
+    world.catch_up();
+    world.handle(Event::Compacted { revision: Revision(3) });
+    assert_eq!(world.said(), ["0 put a@2 (4)"], "the stream has not subscribed");
+    world.handle(Event::ResumePointsAfterCompactions { stream: STREAM });
+    world.handle(Event::Compacted { revision: Revision(4) });
+    assert_eq!(world.said(), ["-1 progress (4)"]);
+}
+
+#[test]
 fn periodic_progress_goes_to_idle_watchers_that_asked_for_it() {
     let mut world = World::new();
     world.create(Create { progress: true, ..create("a", "", 0) });

@@ -50,7 +50,9 @@ mod traffic;
 mod version;
 
 pub use compat::MigrationAction;
-pub use diversion::{DIVERTED, FAILOVER_HEADER, GO_CLIENT_HEADER};
+pub use diversion::{
+    DIVERTED, FAILOVER_HEADER, GO_CLIENT_HEADER, RESUME_POINT, RESUME_POINTS_HEADER,
+};
 pub use gateway::DESCRIPTORS;
 pub use generated::etcdd::autopilot::v1 as autopilotpb;
 pub use generated::etcdd::inspect::v1 as inspectpb;

@@ -1,31 +1,19 @@
 //! The watchers of the upstream.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{
-    ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
-};
-use services::refusal::NO_WATCHER;
-use services::{Caller, Messages, Services, Status};
-use tokio::sync::{Notify, mpsc, watch};
-use tokio::task::{AbortHandle, yield_now};
-use tokio::time::{Instant, sleep_until};
+use proto::etcdserverpb::WatchCreateRequest;
+use services::{Caller, Services};
+use tokio::sync::{Notify, watch};
+use tokio::task::AbortHandle;
 
-use super::batch::EventBatch;
-use super::ring::{EventRing, FeedEnd};
+use super::feed_task::FeedTask;
+use super::ring::EventRing;
 use crate::counters::Counters;
 use crate::keys::KeyRange;
-use crate::upstream::{broken, ended};
-
-/// etcd ignores a progress request while a watcher catches up, which it does at this interval.
-const PROGRESS_RETRY: Duration = Duration::from_millis(100);
 
 /// All feeds of a layer.
 pub(super) struct Feeds {
@@ -44,6 +32,9 @@ pub(super) struct Feeds {
 struct Topic {
     range: KeyRange,
     requires_leader: bool,
+    /// Whether the upstream watcher leaves a member that cannot serve. Its token may have expired
+    /// by then, which would end the streams of all its clients.
+    moves_with_token: bool,
     /// Whether the watchers start at compacted revisions, and only wait to be canceled.
     is_compacted: bool,
 }
@@ -107,6 +98,7 @@ impl Feeds {
         let topic = Topic {
             range: range.clone(),
             requires_leader: caller.requires_leader,
+            moves_with_token: caller.moves_streams && caller.token.is_some(),
             is_compacted: matches!(start, Start::Compacted(_)),
         };
         let (next, known) = match start {
@@ -228,132 +220,4 @@ impl Drop for Feed {
             }
         }
     }
-}
-
-/// Reads an upstream watcher into a ring. It never waits for a client.
-struct FeedTask {
-    ring: Arc<Mutex<EventRing>>,
-    asked: Arc<Notify>,
-    opened: Option<watch::Sender<()>>,
-    /// The ring needs no event up to this revision.
-    newest: i64,
-    /// Whether the upstream's answers to progress requests can overtake events.
-    answers_overtake: bool,
-}
-
-impl FeedTask {
-    async fn run(mut self, upstream: Services, caller: Caller, create: WatchCreateRequest) {
-        let Err(end) = self.follow(&upstream, &caller, create).await;
-        self.ring.lock().close(end);
-    }
-
-    async fn follow(
-        &mut self,
-        upstream: &Services,
-        caller: &Caller,
-        mut create: WatchCreateRequest,
-    ) -> Result<Infallible, FeedEnd> {
-        // A second attempt names its revision, and is the last one.
-        let (ask, mut responses) = loop {
-            let (ask, requests) = requests(create.clone());
-            let mut responses = upstream.watch.watch(caller, requests).await.map_err(failed)?;
-            let header = self.created(&mut responses).await?;
-            if create.start_revision != 0 || header.revision <= self.newest {
-                self.ring.lock().open(header);
-                break (ask, responses);
-            }
-            create.start_revision = self.newest + 1;
-        };
-        self.opened = None;
-        let mut retry = Instant::now();
-        loop {
-            let lacks_progress = self.ring.lock().lacks_progress();
-            let response = tokio::select! {
-                response = responses.next() => Some(response),
-                () = self.asked.notified() => None,
-                () = sleep_until(retry), if lacks_progress => None,
-            };
-            if let Some(response) = response {
-                let response = Self::checked(response)?;
-                self.receive(response)?;
-                // The streams must get a turn before a burst fills the ring.
-                yield_now().await;
-            } else {
-                // If the channel is full, a request is about to be sent. If it is closed, the
-                // responses report the reason.
-                ask.try_send(()).ok();
-                retry = Instant::now() + PROGRESS_RETRY;
-            }
-        }
-    }
-
-    /// Waits until the upstream has created the watcher, and returns the header of that response.
-    async fn created(
-        &mut self,
-        responses: &mut Messages<WatchResponse>,
-    ) -> Result<ResponseHeader, FeedEnd> {
-        let first = responses.next().await;
-        let mut response = Self::checked(first)?;
-        self.answers_overtake = !response.created;
-        if self.answers_overtake {
-            let second = responses.next().await;
-            response = Self::checked(second)?;
-        }
-        if !response.created {
-            return Err(failed(Status::internal("a watcher was not created")));
-        }
-        Ok(response.header.unwrap_or_default())
-    }
-
-    /// The response, unless it ends the feed.
-    fn checked(response: Option<Result<WatchResponse, Status>>) -> Result<WatchResponse, FeedEnd> {
-        let response = response.unwrap_or_else(|| Err(ended())).map_err(failed)?;
-        if response.compact_revision > 0 {
-            return Err(FeedEnd::Compacted(response.compact_revision));
-        }
-        if response.canceled {
-            let message = format!("the cluster has canceled a watcher: {}", response.cancel_reason);
-            return Err(FeedEnd::Broken(Status::unavailable(message)));
-        }
-        Ok(response)
-    }
-
-    fn receive(&mut self, response: WatchResponse) -> Result<(), FeedEnd> {
-        let (header, mut events) = (response.header.unwrap_or_default(), response.events);
-        let is_progress = events.is_empty();
-        // A member that is behind begins with earlier events.
-        events.retain(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision > self.newest));
-        let batch = EventBatch::new(header, events);
-        let mut ring = self.ring.lock();
-        ring.describe(header);
-        match batch {
-            Some(batch) => {
-                self.newest = batch.last;
-                ring.publish(batch)?;
-            }
-            None if !is_progress => {}
-            None if response.watch_id == NO_WATCHER => {
-                ring.advance(header.revision);
-                if !self.answers_overtake {
-                    ring.confirm(header.revision);
-                }
-            }
-            None => ring.report(header.revision),
-        }
-        Ok(())
-    }
-}
-
-fn failed(status: Status) -> FeedEnd {
-    FeedEnd::Broken(broken(status))
-}
-
-/// The requests of a feed: a progress request that only an upstream whose answers overtake events
-/// answers, the request that creates the watcher, and a progress request for each message.
-fn requests(create: WatchCreateRequest) -> (mpsc::Sender<()>, Messages<WatchRequest>) {
-    let (ask, mut asked) = mpsc::channel(1);
-    let progress = || RequestUnion::ProgressRequest(WatchProgressRequest {});
-    let later = stream::poll_fn(move |context| asked.poll_recv(context)).map(move |()| progress());
-    let all = stream::iter([progress(), RequestUnion::CreateRequest(create)]).chain(later);
-    (ask, all.map(|request| Ok(WatchRequest { request_union: Some(request) })).boxed())
 }

@@ -168,9 +168,19 @@ impl EventRing {
         Ok(())
     }
 
+    /// The revision up to which a stream has taken all events.
+    pub(super) fn taken_by(&self, stream: u64) -> i64 {
+        self.readers[&stream].unread.map_or(self.confirmed, |next| self.confirmed.min(next - 1))
+    }
+
     /// Records the cluster, the member and the term of the upstream.
     pub(super) fn describe(&mut self, header: ResponseHeader) {
         self.position = ResponseHeader { revision: self.position.revision, ..header };
+    }
+
+    /// Whether an upstream with this header can have all events that the ring has received.
+    pub(super) fn continues_at(&self, header: ResponseHeader) -> bool {
+        header.cluster_id == self.position.cluster_id && header.revision >= self.confirmed
     }
 
     /// Records the response with which the upstream has created its watcher.

@@ -205,7 +205,10 @@ impl Stream for ClientStream {
             match this.step(context) {
                 Ok(false) if this.watchers.out.is_empty() => return Poll::Pending,
                 Ok(_) => {}
-                Err(status) => (this.error, this.has_ended) = (Some(status), true),
+                Err(status) => {
+                    this.watchers.queue_resume_points();
+                    (this.error, this.has_ended) = (Some(status), true);
+                }
             }
         }
         context.waker().wake_by_ref();

@@ -146,6 +146,21 @@ impl Subscriptions {
         self.by_feed.values().for_each(|it| it.feed.want(self.stream, 0));
     }
 
+    /// Tells each watcher where it can resume, if the client wants that. No round may be open.
+    pub(super) fn queue_resume_points(&mut self) {
+        if !self.caller.wants_resume_points && !self.caller.moves_streams {
+            return;
+        }
+        for Subscription { feed, watchers } in self.by_feed.values() {
+            let revision = feed.ring.lock().taken_by(self.stream);
+            let begun = watchers.iter().filter(|(_, watcher)| watcher.next <= revision);
+            self.out.extend(begun.map(|(id, _)| WatchResponse {
+                cancel_reason: proto::RESUME_POINT.to_owned(),
+                ..envelope(*id, ResponseHeader { revision, ..self.header })
+            }));
+        }
+    }
+
     pub(super) fn is_in_round(&self) -> bool {
         self.round.is_some()
     }

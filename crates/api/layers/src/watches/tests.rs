@@ -405,3 +405,41 @@ async fn a_broken_upstream_ends_the_stream_after_its_events() {
         assert!(client.responses.next().await.is_none());
     }
 }
+
+#[tokio::test]
+async fn a_feed_resumes_at_its_resume_point_unless_the_cluster_was_restored() {
+    let (upstream, services) = scripted();
+    upstream.revision.store(10, Ordering::Relaxed);
+    let mut client = Client::new(&merge_watches(services)).await;
+    let request = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
+    let first = client.open(&upstream, request, 0).await;
+    first.answer(Ok(WatchResponse {
+        cancel_reason: proto::RESUME_POINT.into(),
+        ..progress(-1, 20)
+    }));
+    first.answer(Err(Status::unavailable("the member stops")));
+
+    requested(&upstream, 0).await.answer(Ok(created(30)));
+    let resumed = requested(&upstream, 21).await;
+    resumed.answer(Ok(created(30)));
+    resumed.answer(Err(Status::unavailable("the member stops")));
+
+    let _restored = accept(&upstream, 0).await;
+    let end = soon(client.responses.next()).await.unwrap().unwrap_err();
+    assert_eq!(end.message(), "the cluster was restored or replaced");
+}
+
+#[tokio::test]
+async fn a_client_that_must_log_in_again_gets_the_resume_point_of_each_watcher() {
+    let ((upstream, services), mut caller) = (merged(), Caller::default());
+    caller.wants_resume_points = true;
+    let mut client = Client::of(&services, &caller).await;
+    let _behind = client.open(&upstream, of("a"), 0).await;
+    let feed = client.open(&upstream, of("b"), 0).await;
+    feed.answer(Ok(progress(-1, 20)));
+    feed.answer(Err(status(Reason::InvalidAuthToken)));
+    let point = client.next().await;
+    assert_eq!(point.cancel_reason, proto::RESUME_POINT);
+    assert_eq!((point.watch_id, point.header.unwrap().revision), (1, 20));
+    assert!(soon(client.responses.next()).await.unwrap().is_err());
+}

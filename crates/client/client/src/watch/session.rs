@@ -1,6 +1,6 @@
 //! The task that serves all watchers on one stream. It opens the stream, and opens it again when it
 //! breaks or its member is silent. Then it creates each watch again, from the revision after the
-//! last one that its watcher has received.
+//! last one that its watcher has received, or after the last [resume point](proto::RESUME_POINT).
 //!
 //! Members answer requests in order. The answer to a request for a watch therefore belongs to the
 //! oldest such request. The watch id cannot identify it, because a rejected watch has none.
@@ -233,6 +233,8 @@ impl Session {
         }));
         let mut caller = self.pool.caller();
         caller.requires_leader = self.leader_required;
+        caller.moves_streams = self.pool.members() > 1;
+        caller.wants_resume_points = true;
         let (member, silence) = (link.member, self.pool.silence(&link));
         let tokens = Arc::clone(&self.tokens);
         let opening = Box::pin(async move {
@@ -357,6 +359,16 @@ impl Session {
                 // client cancels the watch, too.
                 self.end_at_member(answer.watch_id);
                 self.fail(id, ending(&answer));
+            }
+        } else if answer.cancel_reason == proto::RESUME_POINT {
+            let next = answer.header.map_or(0, |header| header.revision) + 1;
+            let ids = match answer.watch_id {
+                NO_WATCH => Vec::from_iter(stream.running.values()),
+                one => Vec::from_iter(stream.running.get(&one)),
+            };
+            for id in ids {
+                let watch = self.watches.get_mut(id).expect("watches on the stream are registered");
+                watch.request.start_revision = watch.request.start_revision.max(next);
             }
         } else if answer.watch_id == NO_WATCH {
             let ids: Vec<u64> = stream.running.values().copied().collect();
