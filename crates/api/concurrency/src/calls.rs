@@ -206,10 +206,12 @@ fn failed(error: locks::Error<Status>) -> Status {
 /// The status of a request that was made for a caller. In etcd, these requests go through a client
 /// in the server's process, which keeps only the text. Limits that etcd lacks keep their code.
 fn relayed(status: Status) -> Status {
-    if status.code() == Code::ResourceExhausted && Reason::of(status.message()) == Reason::Other {
-        return status;
+    match Reason::of(status.message()) {
+        Reason::Other if status.code() == Code::ResourceExhausted => status,
+        // A stopping etcd closes the connection first, so its clients see `Unavailable`.
+        Reason::Stopped => status,
+        _ => Status::unknown(status.message()),
     }
-    Status::unknown(status.message())
 }
 
 #[cfg(test)]
@@ -217,7 +219,8 @@ mod tests {
     use super::{Code, Reason, Status, relayed, status};
 
     #[test]
-    fn only_limits_that_etcd_lacks_keep_their_code() {
+    fn only_a_stop_and_limits_that_etcd_lacks_keep_their_code() {
+        assert_eq!(relayed(status(Reason::Stopped)).code(), Code::Unavailable);
         assert_eq!(relayed(Status::resource_exhausted("a quota")).code(), Code::ResourceExhausted);
         assert_eq!(relayed(status(Reason::NoSpace)).code(), Code::Unknown);
     }

@@ -7,12 +7,12 @@ use std::task::{Context, Poll};
 use axum::body::HttpBody;
 use axum::http::{Request, Response, header};
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use metrics::Page;
-use port::{Calls, Options, on_suitable_thread, timeout_of};
+use port::{Calls, Options, on_suitable_thread, status_response, timeout_of};
 use prost::Message;
 use proto::etcdserverpb::WatchRequest;
-use proto::{Method, OwnMethod, spliced};
+use proto::{FAILOVER_HEADER, Method, OwnMethod, RESUME_POINTS_HEADER, spliced};
 use services::{
     Caller, Connection, Failover, Messages, PayloadKind, RequestGrant, Services, Traces, Unsent,
     WatchPiece,
@@ -24,8 +24,9 @@ use tonic_prost::ProstCodec;
 use tower_service::Service as Tower;
 
 use crate::codec::{Counted, StreamCounts};
+use crate::compression::packed;
 use crate::frames::Frames;
-use crate::gzip::unpacked;
+use crate::gzip::{is_gzip, unpacked};
 use crate::messages::{Incoming, RequestBody};
 use crate::monitor::Monitor;
 use crate::slow::Notes;
@@ -80,7 +81,25 @@ impl Grpc {
     ) -> port::Answering<Body> {
         let routes = Arc::clone(&self.0);
         let mut caller = Caller::new(connection, request.headers());
-        Box::pin(async move { Ok(routes.answer(method, &mut caller, request).await) })
+        self.with_gzip(connection, request, |request| {
+            Box::pin(async move { Ok(routes.answer(method, &mut caller, request).await) })
+        })
+    }
+
+    /// Hides the compression of a call from `answer`. As in etcd, a response is compressed if its
+    /// request is.
+    fn with_gzip(
+        &self,
+        connection: &Arc<Connection>,
+        request: Incoming,
+        answer: impl FnOnce(Incoming) -> port::Answering<Body>,
+    ) -> port::Answering<Body> {
+        if !is_gzip(request.headers()) {
+            return answer(request);
+        }
+        let answering = answer(unpacked(request, connection, self.0.options.message_bytes_max));
+        let connection = Arc::clone(connection);
+        Box::pin(async move { Ok(packed(answering.await?, connection)) })
     }
 }
 
@@ -108,11 +127,14 @@ impl Calls for Grpc {
         request: Request<axum::body::Body>,
     ) -> port::Answering<Body> {
         let (routes, caller) = (Arc::clone(&self.0), Caller::new(connection, request.headers()));
-        Box::pin(async move {
-            let request =
-                unpacked(Box::new(request), &caller.connection, routes.options.message_bytes_max);
-            let answer = routes.serve_own(method, &caller, request).await;
-            Ok(answer.unwrap_or_else(|status| Body::other(status.into_http::<axum::body::Body>())))
+        self.with_gzip(connection, Box::new(request), |request| {
+            Box::pin(async move {
+                let answer = match unary::check_encoding(request.headers()) {
+                    Ok(()) => routes.serve_own(method, &caller, request).await,
+                    Err(status) => Err(status),
+                };
+                Ok(answer.unwrap_or_else(|status| Body::other(status_response(status))))
+            })
         })
     }
 }
@@ -142,7 +164,12 @@ impl Routes {
         caller.traces = Traces::begin(tracers, method, request.headers(), &caller.connection);
         let mut call = monitor.begin(method, request.headers(), caller.traces.clone());
         caller.failover = Failover::of(request.headers());
-        let mut admitted = hooks.precheck(method, caller, request.headers());
+        if matches!(method, Method::WatchWatch | Method::LeaseLeaseKeepAlive) {
+            caller.moves_streams = request.headers().contains_key(FAILOVER_HEADER);
+            caller.wants_resume_points = request.headers().contains_key(RESUME_POINTS_HEADER);
+        }
+        let mut admitted = unary::check_encoding(request.headers())
+            .and_then(|()| hooks.precheck(method, caller, request.headers()));
         // A member tells a repeated call from a new one by its timeout.
         let needs_timeout = self.options.reads_timeouts || caller.failover != Failover::Unknown;
         if needs_timeout && admitted.is_ok() {
@@ -155,7 +182,6 @@ impl Routes {
                 if streams(method) != Streams::None && method != Method::LeaseLeaseKeepAlive {
                     caller.connection.budget.to_send(PayloadKind::Answer).await;
                 }
-                let request = unpacked(request, &caller.connection, self.options.message_bytes_max);
                 self.serve(method, caller, request, &mut notes).await
             }
             Err(status) => Err(status),
@@ -180,7 +206,7 @@ impl Routes {
             Ok(answer) => answer.map(|body| body.monitored(call.kept(monitor))),
             Err(status) => {
                 call.end(status.code());
-                Body::other(status.into_http::<axum::body::Body>())
+                Body::other(status_response(status))
             }
         }
     }
@@ -192,7 +218,6 @@ impl Routes {
         caller: &'a Caller,
         request: Incoming,
     ) -> Result<(Bytes, Option<RequestGrant<'a>>), Status> {
-        unary::check_encoding(request.headers())?;
         let bytes_max = self.options.message_bytes_max;
         unary::request(request.into_body(), bytes_max, &caller.connection.budget).await
     }
@@ -225,7 +250,7 @@ impl Routes {
         F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
     {
         let mut grpc = self.grpc(method, caller);
-        let (answer, request) = (Handler(Some(answer)), *request);
+        let (answer, request) = (Handler(method, Some(answer)), *request);
         Box::pin(async move { begun(grpc.server_streaming(answer, request).await) })
     }
 
@@ -244,7 +269,8 @@ impl Routes {
     {
         let mut grpc = self.grpc(method, caller);
         let request = request.map(|body| RequestBody::new(body, &caller.connection));
-        let answer = Handler(Some(move |requests: Streaming<M>| answer(in_etcds_words(requests))));
+        let answer =
+            Handler(method, Some(move |requests: Streaming<M>| answer(in_etcds_words(requests))));
         Box::pin(async move { begun(grpc.streaming(answer, request).await) })
     }
 
@@ -255,7 +281,6 @@ impl Routes {
         caller: &Caller,
         request: Incoming,
     ) -> Result<Messages<WatchRequest>, Status> {
-        unary::check_encoding(request.headers())?;
         let codec = ProstCodec::<spliced::WatchResponse, WatchRequest>::default();
         let decoder = Counted::new(codec, self.counts(method, caller)).decoder();
         let body = RequestBody::new(request.into_body(), &caller.connection);
@@ -315,11 +340,12 @@ fn begun(response: Response<tonic::body::Body>) -> Result<Response<Body>, Status
 }
 
 /// A handler that the gRPC library calls once.
-struct Handler<F>(Option<F>);
+struct Handler<F>(Method, Option<F>);
 
 impl<F, M, A, Fut> Tower<tonic::Request<M>> for Handler<F>
 where
     F: FnOnce(M) -> Fut,
+    A: Send + 'static,
     Fut: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
 {
     type Response = tonic::Response<Messages<A>>;
@@ -331,8 +357,19 @@ where
     }
 
     fn call(&mut self, request: tonic::Request<M>) -> Self::Future {
-        let answer = self.0.take().expect("the library calls a handler once")(request.into_inner());
-        Box::pin(async move { answer.await.map(tonic::Response::new) })
+        let answer = self.1.take().expect("the library calls a handler once")(request.into_inner());
+        let method = self.0;
+        Box::pin(async move {
+            let mut messages = answer.await?;
+            // As in etcd, an error before the first chunk is a response without a body.
+            if method == Method::KvRangeStream {
+                messages = match messages.next().await {
+                    Some(first) => stream::iter([Ok(first?)]).chain(messages).boxed(),
+                    None => stream::empty().boxed(),
+                };
+            }
+            Ok(tonic::Response::new(messages))
+        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Unpacks the messages of a request with `grpc-encoding: gzip`.
+//! Decompresses the requests of a call with `grpc-encoding: gzip`.
 //!
 //! The rest of this crate sees an ordinary request. A message has the same limit before and after
 //! it is unpacked, and both forms take room in the connection's budget.
@@ -7,6 +7,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use axum::body::{Body, BodyDataStream};
+use axum::http::HeaderMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::read::MultiGzDecoder;
 use futures_util::{StreamExt, stream};
@@ -16,17 +17,18 @@ use tonic::Status;
 use crate::messages::{COUNTED_BYTES_MIN, Incoming, RequestBody};
 use crate::unary::{self, PREFIX_BYTES};
 
-const ENCODING: &str = "grpc-encoding";
+pub(crate) const ENCODING: &str = "grpc-encoding";
 
-/// The same request without compression, if it has gzip.
+pub(crate) fn is_gzip(headers: &HeaderMap) -> bool {
+    metadata(headers, ENCODING).is_some_and(|encoding| encoding == "gzip")
+}
+
+/// The same request without its compression.
 pub(crate) fn unpacked(
     mut request: Incoming,
     connection: &Arc<Connection>,
     bytes_max: usize,
 ) -> Incoming {
-    if metadata(request.headers(), ENCODING).is_none_or(|encoding| encoding != "gzip") {
-        return request;
-    }
     request.headers_mut().remove(ENCODING);
     let packed = RequestBody::new(std::mem::take(request.body_mut()), connection);
     let unpacker = Unpacker {

@@ -25,6 +25,7 @@
 
 mod calls;
 mod codec;
+mod compression;
 mod dispatch;
 mod frames;
 mod gzip;

@@ -16,6 +16,7 @@ use axum::response::IntoResponse;
 use budget::Purpose;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Frame, SizeHint};
+use port::reencode_status;
 use prost::Message;
 use proto::spliced::RangeResponse;
 use services::{
@@ -58,6 +59,8 @@ enum Payload {
     Stream(axum::body::Body, Call<Arc<Monitor>>),
     /// The body of any other response.
     Other(axum::body::Body),
+    /// A body that transforms another one.
+    Wrapped(Pin<Box<dyn HttpBody<Data = Data, Error = axum::Error> + Send>>),
 }
 
 /// The beginning of a message, its rest, and the call that ends with the rest.
@@ -91,6 +94,13 @@ impl Body {
         };
         data.count(Unsent::new(connection, kind, data.remaining()));
         self
+    }
+
+    /// A body that transforms another one, which keeps counting its call.
+    pub(crate) fn wrapping(
+        body: impl HttpBody<Data = Data, Error = axum::Error> + Send + 'static,
+    ) -> Self {
+        Self(Payload::Wrapped(Box::pin(body)))
     }
 
     /// A response that this module has not framed.
@@ -137,14 +147,18 @@ impl HttpBody for Body {
     ) -> Poll<Option<Result<Frame<Data>, axum::Error>>> {
         let Self(content) = &mut *self;
         if let Payload::Other(body) | Payload::Stream(body, _) = content {
-            let frame = ready!(Pin::new(body).poll_frame(context));
-            if let (Some(Ok(frame)), Payload::Stream(_, call)) = (&frame, content)
-                && let Some(trailers) = frame.trailers_ref()
+            let mut frame = ready!(Pin::new(body).poll_frame(context));
+            if let (Some(Ok(frame)), Payload::Stream(_, call)) = (&mut frame, content)
+                && let Some(trailers) = frame.trailers_mut()
             {
+                reencode_status(trailers);
                 let status = trailers.get("grpc-status").map(HeaderValue::as_bytes);
                 call.end(Code::from_bytes(status.unwrap_or_default()));
             }
             return Poll::Ready(frame.map(|frame| Ok(frame?.map_data(Data::from))));
+        }
+        if let Payload::Wrapped(body) = content {
+            return body.as_mut().poll_frame(context);
         }
         if let Payload::Begun(begun) = content {
             let Begun { first, rest, call } = &mut **begun;
@@ -166,6 +180,7 @@ impl HttpBody for Body {
                 *content = Payload::Done;
                 let mut trailers = HeaderMap::new();
                 let added = status.add_header(&mut trailers).map_err(axum::Error::new);
+                reencode_status(&mut trailers);
                 return Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))));
             }
             *content = Payload::WentWell;
@@ -181,17 +196,19 @@ impl HttpBody for Body {
                 Some(Frame::data(message))
             }
             Payload::WentWell => {
-                let status = (header::HeaderName::from_static("grpc-status"), WELL);
-                Some(Frame::trailers(HeaderMap::from_iter([status])))
+                let status = [(Status::GRPC_STATUS, WELL), (Status::GRPC_MESSAGE, NO_MESSAGE)];
+                Some(Frame::trailers(HeaderMap::from_iter(status)))
             }
-            Payload::Done | Payload::Begun(..) | Payload::Other(_) | Payload::Stream(..) => None,
+            _ => None,
         };
         Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Payload::Message(_) | Payload::Begun(..) | Payload::WentWell => false,
+            Payload::Message(_) | Payload::Begun(..) | Payload::WentWell | Payload::Wrapped(_) => {
+                false
+            }
             Payload::Done => true,
             Payload::Other(body) | Payload::Stream(body, _) => body.is_end_stream(),
         }
@@ -202,14 +219,13 @@ impl HttpBody for Body {
             Payload::Other(body) | Payload::Stream(body, _) => body.size_hint(),
             // If the length were known, the server would send it in a header that etcd does not
             // send.
-            Payload::Message(_) | Payload::Begun(..) | Payload::WentWell | Payload::Done => {
-                SizeHint::default()
-            }
+            _ => SizeHint::default(),
         }
     }
 }
 
 const WELL: HeaderValue = HeaderValue::from_static("0");
+const NO_MESSAGE: HeaderValue = HeaderValue::from_static("");
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Refuses a request whose message [`request`] cannot read, because it is compressed.

@@ -29,6 +29,7 @@ mod options;
 mod pages;
 mod redirect;
 mod service;
+mod status;
 mod timeout;
 mod words;
 
@@ -38,5 +39,6 @@ pub use self::options::{Hooks, MetricsLevel, Options};
 pub use self::pages::{JSON, Query, TEXT, failure, not_found, page};
 pub use self::redirect::{redirect, skip_body};
 pub use self::service::{Answering, Calls, FrontEnd, NoCalls, Port, ServedRequests};
+pub use self::status::{reencode_status, status_response};
 pub use self::timeout::timeout_of;
 pub use self::words::CODES;

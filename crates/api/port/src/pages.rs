@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 
 use crate::redirect::{cleaned, redirect, skip_body};
+use crate::status::status_response;
 use crate::words::{is_grpc, unknown};
 
 /// The content type of a text page.
@@ -38,7 +39,7 @@ async fn not_allowed(request: Request) -> Response {
 /// other request with a page.
 pub(crate) async fn no_call(request: Request) -> Response {
     if is_grpc(request.headers()) {
-        return unknown(request.uri().path(), true).into_http();
+        return status_response(unknown(request.uri().path(), true));
     }
     not_found(request).await
 }
@@ -46,7 +47,7 @@ pub(crate) async fn no_call(request: Request) -> Response {
 /// Answers a request for an unknown path on a port that has only pages.
 pub async fn not_found(request: Request) -> Response {
     if is_grpc(request.headers()) {
-        return unknown(request.uri().path(), false).into_http();
+        return status_response(unknown(request.uri().path(), false));
     }
     if let Some(path) = cleaned(request.uri().path()) {
         return redirect(request, &path).await;

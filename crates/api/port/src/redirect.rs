@@ -40,10 +40,11 @@ pub async fn redirect(request: Request, path: &str) -> Response {
         .into_response()
 }
 
-/// Reads the body of a request that is refused. Otherwise `hyper` would close the connection after
-/// the answer, while the client may already send its next request.
+/// Reads the body of a request that is refused. Otherwise `hyper` would close an HTTP/1.1
+/// connection that the client may already be reusing, or reset an HTTP/2 stream, which curl reports
+/// as an error.
 pub async fn skip_body(request: Request) {
-    if request.version() == Version::HTTP_11
+    if request.version() >= Version::HTTP_11
         && let Err(error) = to_bytes(request.into_body(), SKIPPED_BYTES_MAX).await
     {
         tracing::debug!("error" = %error, "failed to skip the body of a refused request");

@@ -7,18 +7,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, HttpBody};
-use axum::http::{Method as Verb, Request, Response, StatusCode};
+use axum::http::{Method as Verb, Request, Response, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::{BoxError, Router};
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use proto::{Method, OwnMethod};
 use services::{Connection, async_trait};
 use tower_service::Service;
 
 use crate::access::Access;
 use crate::pages::{no_call, not_found};
-use crate::redirect::{cleaned, redirect};
-use crate::words::{is_grpc, unknown};
+use crate::redirect::{cleaned, redirect, skip_body};
+use crate::status::status_response;
+use crate::words::{GRPC, is_grpc, unknown};
 
 /// Serves gRPC over HTTP/2, and pages over HTTP of any version. Cheap to clone.
 ///
@@ -69,7 +71,7 @@ pub trait Calls: Clone + Send + Sync + 'static {
         _connection: &Arc<Connection>,
         _request: Request<Body>,
     ) -> Answering<Self::Body> {
-        let response = unknown(method.path(), false).into_http::<Body>();
+        let response = status_response(unknown(method.path(), false));
         Box::pin(async move { Ok(response.map(Self::Body::from)) })
     }
 }
@@ -86,7 +88,7 @@ impl Calls for NoCalls {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        Box::pin(ready(Ok(unknown(method.path(), false).into_http::<Body>())))
+        Box::pin(ready(Ok(status_response(unknown(method.path(), false)))))
     }
 }
 
@@ -171,12 +173,32 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let is_call = is_grpc(request.headers());
-        let is_offered = match self.offer {
-            ServedRequests::All => true,
-            ServedRequests::Calls => is_call,
-            ServedRequests::Pages => !is_call,
+        let kind = request.headers().get(header::CONTENT_TYPE);
+        if kind.is_some_and(|kind| kind == GRPC) {
+            return self.route(ServedRequests::Calls, request);
+        }
+        let Some(kind) = kind.filter(|_| is_grpc(request.headers())).cloned() else {
+            return self.route(ServedRequests::Pages, request);
         };
+        // grpc-go repeats the request's subtype, such as `+proto`.
+        let answering = self.route(ServedRequests::Calls, request);
+        Box::pin(answering.map_ok(|mut response| {
+            if kind.as_bytes().get(GRPC.len()) == Some(&b'+') {
+                response.headers_mut().insert(header::CONTENT_TYPE, kind);
+            }
+            response
+        }))
+    }
+}
+
+impl<C: Calls> Port<C> {
+    fn route<B>(&self, kind: ServedRequests, request: Request<B>) -> Answering<C::Body>
+    where
+        B: HttpBody<Data = Bytes> + Send + 'static,
+        B::Error: Into<BoxError>,
+    {
+        let is_call = kind == ServedRequests::Calls;
+        let is_offered = self.offer == ServedRequests::All || self.offer == kind;
         if is_offered
             && is_call
             && let Some(method) = Method::of(request.uri().path())
@@ -193,7 +215,10 @@ where
             let response = if !is_offered {
                 not_found(request).await
             } else if is_call {
-                routes.other(request).await
+                let mut response = routes.other(request).await;
+                // The router adds this header, which etcd does not send.
+                response.headers_mut().remove(header::CONTENT_LENGTH);
+                response
             } else {
                 routes.page(&connection, request).await
             };
@@ -206,6 +231,7 @@ impl<C: Calls> Routes<C> {
     /// Answers a request that is not a gRPC call.
     async fn page(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response<Body> {
         if let Some(refusal) = self.access.refusal(connection, &request) {
+            skip_body(request).await;
             return refusal;
         }
         let cors = self.access.cors(request.headers());
@@ -213,6 +239,7 @@ impl<C: Calls> Routes<C> {
         let mut response = if request.method() == Verb::OPTIONS {
             // Browsers send this request first, to learn the headers below. As in etcd, its path
             // does not matter.
+            skip_body(request).await;
             StatusCode::OK.into_response()
         } else if let Some(path) = cleaned(request.uri().path()) {
             redirect(request, &path).await

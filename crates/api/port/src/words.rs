@@ -25,7 +25,7 @@ pub const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-const GRPC: &str = "application/grpc";
+pub(crate) const GRPC: &str = "application/grpc";
 
 /// Whether a request is a gRPC call.
 pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {

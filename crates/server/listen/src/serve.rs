@@ -132,7 +132,7 @@ impl Options {
     pub const PEERS: Self = Self {
         guard: None,
         streams_max: u32::MAX,
-        keepalive: Keepalive { interval: Duration::from_secs(2), timeout: Duration::from_secs(3) },
+        keepalive: Keepalive { interval: Duration::from_secs(1), timeout: Duration::from_secs(4) },
         stream_window_bytes: PEER_STREAM_WINDOW_BYTES,
         requests_max: REQUESTS_MAX,
     };

@@ -1,0 +1,183 @@
+//! Compresses each message of a response.
+//!
+//! A message's prefix contains its compressed length, so the whole result is kept until the message
+//! ends. It counts toward the connection's budget from then until the client has received it.
+
+use std::io::{self, Write};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::body::HttpBody;
+use axum::http::{HeaderValue, Response};
+use bytes::{Buf, BufMut, Bytes};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http_body::Frame;
+use services::{Connection, Data, PayloadKind, Unsent};
+
+use crate::gzip::ENCODING;
+use crate::unary::{Body, PREFIX_BYTES, prefix};
+
+/// After this much input, the thread's other tasks get a turn. It takes about a millisecond.
+const TURN_BYTES: usize = 32 << 10;
+
+/// Longer messages stay uncompressed, which gRPC allows for each message. They are read while they
+/// are sent, and this is the most memory that an uncompressed range takes.
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
+
+/// The same response with compressed messages. A response that is only a status stays as it is.
+pub(crate) fn packed(mut response: Response<Body>, connection: Arc<Connection>) -> Response<Body> {
+    if response.headers().contains_key("grpc-status") {
+        return response;
+    }
+    response.headers_mut().insert(ENCODING, HeaderValue::from_static("gzip"));
+    response.map(|plain| {
+        let input = Bytes::new().into();
+        Body::wrapping(Packed { plain, input, message: Message::Prefix(Vec::new()), connection })
+    })
+}
+
+/// A body whose messages are compressed.
+struct Packed {
+    plain: Body,
+    /// The rest of the last frame of `plain`. Frames and messages have different boundaries.
+    input: Data,
+    message: Message,
+    connection: Arc<Connection>,
+}
+
+/// The state of the current message.
+enum Message {
+    Prefix(Vec<u8>),
+    Compressing { missing: usize, encoder: GzEncoder<Vec<u8>> },
+    Copying { missing: usize },
+}
+
+impl HttpBody for Packed {
+    type Data = Data;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Data>, axum::Error>>> {
+        let mut turn_bytes = 0;
+        while turn_bytes < TURN_BYTES {
+            if !self.input.has_remaining() {
+                // The next frame may need the memory that the last one holds.
+                self.input = Bytes::new().into();
+                let frame = ready!(Pin::new(&mut self.plain).poll_frame(context)).transpose()?;
+                match frame.map(Frame::into_data) {
+                    Some(Ok(data)) => self.input = data,
+                    Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
+                    None => return Poll::Ready(None),
+                }
+            }
+            let before = self.input.remaining();
+            if let Some(output) = self.step().map_err(axum::Error::new)? {
+                let unsent = Unsent::new(&self.connection, PayloadKind::Answer, output.len());
+                let mut output = Data::from(output);
+                output.count(unsent);
+                return Poll::Ready(Some(Ok(Frame::data(output))));
+            }
+            turn_bytes += before - self.input.remaining();
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+impl Packed {
+    /// Consumes some input, and returns the bytes that can be sent.
+    fn step(&mut self) -> io::Result<Option<Bytes>> {
+        let (input, next) = (&mut self.input, Message::Prefix(Vec::new()));
+        let available = input.chunk().len().min(TURN_BYTES);
+        match &mut self.message {
+            Message::Prefix(bytes) => {
+                bytes.put(input.take(PREFIX_BYTES - bytes.len()));
+                let Some(mut length) = bytes.get(1..PREFIX_BYTES) else { return Ok(None) };
+                let (missing, bytes) = (length.get_u32() as usize, std::mem::take(bytes));
+                match missing {
+                    // grpc-go does not compress an empty message either.
+                    0 => {}
+                    1..=MESSAGE_BYTES_MAX => {
+                        let encoder = GzEncoder::new(bytes, Compression::default());
+                        self.message = Message::Compressing { missing, encoder };
+                        return Ok(None);
+                    }
+                    _ => self.message = Message::Copying { missing },
+                }
+                Ok(Some(bytes.into()))
+            }
+            Message::Copying { missing } => {
+                let output = input.copy_to_bytes(available.min(*missing));
+                *missing -= output.len();
+                if *missing == 0 {
+                    self.message = next;
+                }
+                Ok(Some(output))
+            }
+            Message::Compressing { missing, encoder } => {
+                let count = available.min(*missing);
+                encoder.write_all(&input.chunk()[..count])?;
+                input.advance(count);
+                *missing -= count;
+                if *missing > 0 {
+                    return Ok(None);
+                }
+                encoder.try_finish()?;
+                let mut output = std::mem::take(encoder.get_mut());
+                let prefix = prefix(output.len() - PREFIX_BYTES).map_err(io::Error::other)?;
+                output[..PREFIX_BYTES].copy_from_slice(&prefix);
+                output[0] = 1;
+                self.message = next;
+                Ok(Some(output.into()))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use flate2::read::GzDecoder;
+    use futures_util::stream;
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    /// Sends messages of these lengths in frames of one size. Returns which were compressed.
+    async fn round_trip(lengths: &[usize], frame_bytes: usize) -> Vec<bool> {
+        let framed = |length: &usize| [prefix(*length).unwrap().to_vec(), vec![7; *length]];
+        let plain = lengths.iter().flat_map(framed).collect::<Vec<_>>().concat();
+        let frames: Vec<io::Result<_>> =
+            plain.chunks(frame_bytes).map(|it| Ok(it.to_vec())).collect();
+        let body = axum::body::Body::from_stream(stream::iter(frames));
+        let response = packed(Response::new(body.into()), Arc::default());
+        let mut sent = response.into_body().collect().await.unwrap().to_bytes();
+        let mut compressed = Vec::new();
+        for length in lengths {
+            let (is_compressed, sent_length) = (sent.get_u8() == 1, sent.get_u32() as usize);
+            let mut message = sent.split_to(sent_length).to_vec();
+            if is_compressed {
+                let packed = std::mem::take(&mut message);
+                GzDecoder::new(&packed[..]).read_to_end(&mut message).unwrap();
+            }
+            assert!(message == vec![7; *length], "the message of {length} bytes has changed");
+            compressed.push(is_compressed);
+        }
+        assert!(sent.is_empty());
+        compressed
+    }
+
+    #[tokio::test]
+    async fn messages_are_compressed_wherever_frames_end() {
+        for frame_bytes in [1, 7, 1 << 20] {
+            assert_eq!(round_trip(&[3, 0, 100], frame_bytes).await, [true, false, true]);
+        }
+        let lengths = [3 * TURN_BYTES, MESSAGE_BYTES_MAX + 1, 1];
+        assert_eq!(round_trip(&lengths, 1 << 20).await, [true, false, true]);
+    }
+}
