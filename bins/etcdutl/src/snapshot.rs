@@ -1,4 +1,4 @@
-//! The commands for snapshot files: `snapshot save`, `status` and `restore`, and `hashkv`.
+//! Commands for snapshot files: `snapshot save`, `salvage`, `status` and `restore`, and `hashkv`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use cmdline::failure::{Exit, Failure, write_out};
 use cmdline::flags::{Flag, FlagType, Parsed};
 use cmdline::table;
-use datadir::etcd::{self, HashKv, JournalRestore, Restore, Save, Saved, Status};
-use datadir::{JournalLocation, Journals, Parts};
+use datadir::etcd::{self, HashKv, JournalRestore, Restore, Salvaged, Save, Saved, Status};
+use datadir::{JournalLocation, Journals, Parts, salvage_hint};
 use serde_json::json;
 
 use crate::call::{Format, given, log, log_values, progress, require, when_unused};
@@ -83,33 +83,64 @@ pub(crate) static HASH_FLAGS: [Flag; 1] =
     [Flag::new("rev", FlagType::Int, "newest revision to hash; 0 means all")];
 
 pub(crate) fn save(call: &Parsed) -> Result<(), Failure> {
-    let path = file(call)
-        .ok_or_else(|| Failure::arguments("snapshot save requires exactly one argument"))?;
-    require(call, &["data-dir"])?;
-    let save = Save {
-        data_dir: call.string("data-dir").into(),
-        wal_dir: given(call, "wal-dir").map(PathBuf::from),
-        file: path.to_owned(),
-    };
+    let save = save_arguments(call, "save")?;
     let (parts, tell) = (Parts::compiled_in(), &mut progress());
-    let result = when_unused(call, || save.run(&parts, tell));
-    let Saved { revision, index, outdated_log } = match result {
-        Err(error @ datadir::Error::InUse(_)) => {
-            let text = format!("{error}: stop the member, or use etcdctl snapshot save");
-            return Err(Failure::new(Exit::Error, text));
+    let saved = when_unused(call, || save.run(&parts, tell)).map_err(|error| match error {
+        datadir::Error::Engine(_) | datadir::Error::Raftlog(_) => {
+            let hint = salvage_hint(&save.data_dir, save.wal_dir.as_deref());
+            Failure::new(Exit::Error, format!("{error}; {hint}"))
         }
-        saved => saved?,
-    };
+        error => save_failure(error),
+    });
+    let Saved { revision, index, outdated_log } = saved?;
     log("saved", &[("revision", &revision.to_string()), ("index", &index.to_string())]);
     if let Some(directory) = outdated_log {
         eprintln!(
             "Warning: the snapshot may lack the last writes, because the raft log in {} does not \
-             contain entry {index}, the last one that the engine has applied. If the member's log \
-             is in another directory, save again with --wal-dir set to that.",
+             contain all entries that the member has applied. If the member's log is in another \
+             directory, save again with --wal-dir set to that.",
             directory.display()
         );
     }
-    write_out(format!("Snapshot saved at {}\n", path.display()).as_bytes())
+    write_out(format!("Snapshot saved at {}\n", save.file.display()).as_bytes())
+}
+
+pub(crate) fn salvage(call: &Parsed) -> Result<(), Failure> {
+    let save = save_arguments(call, "salvage")?;
+    let (parts, tell) = (Parts::compiled_in(), &mut progress());
+    let salvaged = when_unused(call, || save.salvage(&parts, tell)).map_err(save_failure)?;
+    let Salvaged { revision, index, replayed, committed, engine_damage, log_damage, .. } = salvaged;
+    let mut lines = vec![
+        format!("Snapshot saved at {}", save.file.display()),
+        format!("Revision: {revision} (index {index}; {replayed} entries came from the raft log)"),
+    ];
+    lines.extend(engine_damage.iter().chain(&log_damage).map(|damage| format!("Damage: {damage}")));
+    lines.push(match (committed.saturating_sub(index), log_damage) {
+        (0, None) => "Missing: nothing that this member is known to have received".to_owned(),
+        (0, Some(_)) => format!("May be missing: any writes after revision {revision}"),
+        (lost, _) => {
+            format!("Missing: at least {lost} committed entries after revision {revision}")
+        }
+    });
+    write_out((lines.join("\n") + "\n").as_bytes())
+}
+
+fn save_arguments(call: &Parsed, command: &str) -> Result<Save, Failure> {
+    let usage = || Failure::arguments(format!("snapshot {command} requires exactly one argument"));
+    let file = file(call).ok_or_else(usage)?.to_owned();
+    require(call, &["data-dir"])?;
+    let wal_dir = given(call, "wal-dir").map(PathBuf::from);
+    Ok(Save { data_dir: call.string("data-dir").into(), wal_dir, file })
+}
+
+fn save_failure(error: datadir::Error) -> Failure {
+    match error {
+        datadir::Error::InUse(_) => Failure::new(
+            Exit::Error,
+            format!("{error}: stop the member, or use etcdctl snapshot save"),
+        ),
+        error => error.into(),
+    }
 }
 
 pub(crate) fn status(call: &Parsed) -> Result<(), Failure> {

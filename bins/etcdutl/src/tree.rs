@@ -61,7 +61,7 @@ static DATA: [Command; 6] = [
     ),
 ];
 
-static SNAPSHOT: [Command; 3] = [
+static SNAPSHOT: [Command; 4] = [
     Command::new(
         "restore",
         "<filename>",
@@ -72,6 +72,16 @@ static SNAPSHOT: [Command; 3] = [
         snapshot::restore,
     )
     .flags(&snapshot::RESTORE_FLAGS),
+    Command::new(
+        "salvage",
+        "<filename>",
+        "Writes a snapshot file from what is intact in a damaged data directory.\n\n\
+         It uses the engine and the valid part of the raft log, and reports what may be missing.\n\
+         The directory is not changed. The file's disk needs free space for two copies.\n\n\
+         Example: etcdutl snapshot salvage --data-dir default.etcd salvaged.db",
+        snapshot::salvage,
+    )
+    .flags(&snapshot::SAVE_FLAGS),
     Command::new(
         "save",
         "<filename>",

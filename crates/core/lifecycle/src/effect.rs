@@ -230,6 +230,8 @@ pub enum Next {
 /// Why a member does not start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartRefusal {
+    /// The note [`Forked`](RepairNote::Forked) exists, with this text.
+    Forked(String),
     /// An earlier start has noted that the log is outdated, with this text.
     Outdated(String),
     /// There is a log, but no engine.

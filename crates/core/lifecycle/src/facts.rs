@@ -76,6 +76,11 @@ pub struct Contents {
 /// A note that the next start must replace the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairNote {
+    /// The member has led apart from its cluster. A repair could discard acknowledged writes.
+    Forked,
+    /// The log ends before the high-water mark. Only one start heeds this note, because the
+    /// operator may put the newest log back.
+    Stale,
     /// The log lacks entries or votes that the member has promised to keep.
     Outdated,
     /// The other members have left etcd for a closed cluster, and this one for an open cluster.

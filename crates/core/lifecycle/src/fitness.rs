@@ -26,9 +26,11 @@ pub enum Fitness {
     CutOff,
     /// Its probe is late, although another member serves.
     Behind,
+    /// Like [`Behind`](Self::Behind), but its probes do complete.
+    Slow,
     /// Like [`Behind`](Self::Behind), and its disk is full. etcd would exit.
     Full,
-    /// An operator is about to stop it.
+    /// It serves, and an operator is about to stop it.
     Drained,
 }
 
@@ -55,16 +57,22 @@ impl Patience {
 }
 
 impl Fitness {
-    /// Whether the member keeps up with its cluster.
+    /// Whether the member passes its readiness check.
     #[must_use]
-    pub fn is_current(self) -> bool {
+    pub fn is_ready(self) -> bool {
         matches!(self, Self::Fit | Self::LowOnSpace | Self::OutOfSpace)
+    }
+
+    /// Whether writes and linearizable reads make no progress at the member.
+    #[must_use]
+    pub fn is_stuck(self) -> bool {
+        matches!(self, Self::CutOff | Self::Behind | Self::Full)
     }
 
     /// Whether a stream that could move to another member should stay.
     #[must_use]
     pub fn keeps_streams(self) -> bool {
-        matches!(self, Self::Fit | Self::LowOnSpace)
+        matches!(self, Self::Fit | Self::LowOnSpace | Self::Drained)
     }
 
     /// What is wrong, for the log and the health pages.
@@ -74,7 +82,9 @@ impl Fitness {
             Self::Fit => None,
             Self::LowOnSpace => Some("this member is low on disk space"),
             Self::CutOff => Some("this member reaches no quorum"),
-            Self::Behind => Some("this member is behind the others, or does not reach the leader"),
+            Self::Behind | Self::Slow => {
+                Some("this member is behind the others, or does not reach the leader")
+            }
             Self::OutOfSpace | Self::Full => Some("this member's disk is full"),
             Self::Drained => Some("this member is drained"),
         }

@@ -10,7 +10,9 @@
 //! | nothing, but a peer knows that it has run | `--auto-repair` | is repaired |
 //! | | without it | refuses |
 //! | an engine and a log | | continues, and ignores the flags for a first start |
-//! | an engine with data, and no log | | refuses |
+//! | an engine that has data or a high-water mark, and no log | | refuses |
+//! | a log that ends before that mark | `--auto-repair` | is repaired; otherwise it refuses |
+//! | the note `forked` | | refuses; `--force-new-cluster` accepts the note |
 //! | a log, and no engine or the note `outdated` | `--auto-repair` | is repaired |
 //! | | without it | refuses; `--force-new-cluster` accepts the note |
 //! | the note `damaged` | `--auto-repair` | is repaired; without the flag it continues |
@@ -225,13 +227,15 @@ impl Lifecycle {
             }]);
         }
         let needs_repair = match note {
+            Some((RepairNote::Forked, _)) if flags.force_new => false,
+            Some((RepairNote::Forked, why)) => return Err(StartRefusal::Forked(why)),
             Some((RepairNote::Outdated, _)) if flags.repairs() => true,
             // The only member of a new cluster has made no promises to others.
             Some((RepairNote::Outdated, _)) if flags.force_new && has_engine => false,
             Some((RepairNote::Outdated, _)) if planted!(OutdatedNoteIgnored) => false,
             Some((RepairNote::Outdated, why)) => return Err(StartRefusal::Outdated(why)),
             Some((RepairNote::LeftOpen, _)) => flags.can_repair(),
-            Some((RepairNote::Damaged, _)) => flags.repairs(),
+            Some((RepairNote::Damaged | RepairNote::Stale, _)) => flags.repairs(),
             Some((RepairNote::Removed, _)) | None => !has_engine && flags.repairs(),
         };
         match (has_engine, has_log) {
@@ -533,6 +537,12 @@ impl Lifecycle {
                 StopReason::LostAcknowledgedEntries { .. } | StopReason::Emptied { .. },
             ) if !flags.has_volatile_log && !self.log.is_some_and(LogSummary::is_restored) => {
                 (Some(RepairNote::Outdated), repair_if(flags.repairs()))
+            }
+            Cause::Stopped(StopReason::RivalLeader { .. }) => {
+                (Some(RepairNote::Forked), Next::Fail)
+            }
+            Cause::Stopped(StopReason::StaleLog { .. }) if flags.repairs() => {
+                (Some(RepairNote::Stale), Next::Repair)
             }
             Cause::Damage | Cause::Stopped(StopReason::Engine(backend::Fault::Corrupt { .. })) => {
                 // The cause can be in the journal, and then each further copy has it, too.

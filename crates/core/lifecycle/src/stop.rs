@@ -96,6 +96,30 @@ pub enum StopReason {
     /// The member was asked to stop.
     #[error("the member was asked to stop")]
     Requested,
+    /// The member is the only voter that it knows, but its cluster has another leader.
+    #[error(
+        "this member has run as the only voter, but member {leader} leads a cluster with the same \
+         ID, so this data directory was rolled back or restored; to keep the other members' data, \
+         save this member's own writes with etcdutl snapshot save --data-dir, remove this member, \
+         and add it again with an empty data directory; to keep only this member's data, stop the \
+         others for good, and start it once with --force-new-cluster"
+    )]
+    RivalLeader {
+        /// The other leader.
+        leader: NodeId,
+    },
+    /// The log ends before the member's high-water mark.
+    #[error(
+        "the raft log ends at index {last}, but this member had synced index {synced}: restore the \
+         newest log, or set --wal-dir to its directory; if it is lost, start with --auto-repair \
+         while the other members run, or accept the loss with --force-new-cluster"
+    )]
+    StaleLog {
+        /// The mark.
+        synced: Index,
+        /// The end of the log.
+        last: Index,
+    },
     /// This program, a part that it uses, or its data cannot serve the cluster. The text says why.
     #[error("{0}")]
     Unfit(String),

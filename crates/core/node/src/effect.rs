@@ -15,6 +15,12 @@ use crate::{SpoolTicket, Ticket};
 /// given order. Different targets need not wait for each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
+    /// This member is the only voter that it knows, but another member leads, so the histories have
+    /// forked. The member must stop, and must not start again by itself.
+    RivalLeader {
+        /// The other leader.
+        leader: NodeId,
+    },
     /// Write to the log. Report [`Event::Persisted`](crate::Event::Persisted), once for all writes
     /// that became durable together.
     Append {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use consensus::{Change, ChangeStep, Transition};
 use prost::Message as _;
 use proto::raftpb;
-use units::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId};
+use units::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Term};
 
 use crate::Verdict;
 
@@ -99,11 +99,13 @@ pub(crate) struct Membership {
     /// The changes handed to the state machine. Their number is limited, because the unapplied
     /// entries are.
     handed_out: VecDeque<(Index, Result<Change, MalformedChange>)>,
+    /// The first term in which this member was elected as the only voter, if it still is that.
+    alone_since: Option<Term>,
 }
 
 impl Membership {
     pub(crate) fn new(id: NodeId, conf_state: ConfState) -> Self {
-        Self { id, conf_state, handed_out: VecDeque::new() }
+        Self { id, conf_state, handed_out: VecDeque::new(), alone_since: None }
     }
 
     /// Records the entry if it contains a configuration change. It is handed to the state machine.
@@ -145,7 +147,24 @@ impl Membership {
     pub(crate) fn update(&mut self, conf_state: ConfState) -> bool {
         let was_member = self.conf_state.contains(self.id);
         self.conf_state = conf_state;
+        self.alone_since = self.alone_since.filter(|_| self.is_sole_voter());
         was_member && !self.conf_state.contains(self.id)
+    }
+
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.conf_state.voters == [self.id] && !self.conf_state.is_joint()
+    }
+
+    /// Records that this member has won an election.
+    pub(crate) fn elected(&mut self, term: Term) {
+        if self.is_sole_voter() {
+            self.alone_since.get_or_insert(term);
+        }
+    }
+
+    /// Whether this member has been the only voter since an election in this term or before.
+    pub(crate) fn was_alone_in(&self, term: Term) -> bool {
+        self.alone_since.is_some_and(|since| since <= term)
     }
 
     /// The configuration as of the applied index.

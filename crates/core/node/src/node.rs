@@ -65,7 +65,7 @@ pub struct Node {
     leadership: Leadership,
     admission: Admission,
     policy: Policy,
-    /// `None` after [`Effect::Outdated`] or [`Effect::ForeignHistory`].
+    /// `None` after an effect that stops the member because of its history.
     acknowledged: Option<Acknowledged>,
     /// `None` if all peers are trusted.
     trust: Option<Trust>,
@@ -534,7 +534,9 @@ impl Node {
         }
         let (leader, committed) = (message.from, self.committed);
         let is_current = self.policy.peers_elect && message.term >= Some(self.leadership.term);
-        let stop = if let Some(index) = acknowledged.exceeded_by(message) {
+        let stop = if self.policy.peers_elect && self.is_from_rival(message) {
+            Effect::RivalLeader { leader }
+        } else if let Some(index) = acknowledged.exceeded_by(message) {
             Effect::Outdated { leader, index }
         } else if let Some(seen) = contradiction(committed, message)
             && is_current
@@ -547,6 +549,25 @@ impl Node {
         self.acknowledged = None;
         self.effects.push_back(stop);
         false
+    }
+
+    /// Whether a message shows that this member is wrong to take itself for the only voter.
+    /// No other member could win an election without this member's vote.
+    fn is_from_rival(&self, message: &Message) -> bool {
+        let is_from_leader = matches!(
+            message.body,
+            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
+        );
+        let Some(term) = message.term.filter(|_| is_from_leader && self.membership.is_sole_voter())
+        else {
+            return false;
+        };
+        // A follower may still be applying the entries that add the other voters.
+        let status = self.consensus.status();
+        let disagrees =
+            status.role != Role::Follower || contradiction(self.committed, message).is_some();
+        term >= status.term && disagrees
+            || self.membership.was_alone_in(term) && status.commit <= self.applied
     }
 
     fn receive_bound(
@@ -862,7 +883,9 @@ impl Node {
         let before = mem::replace(&mut self.leadership, leadership);
         assert!(before.term <= leadership.term, "the term decreased");
         let changed = (before.term, before.leader) != (leadership.term, leadership.leader);
-        if leadership.leader != Some(self.id) {
+        if leadership.leader == Some(self.id) {
+            self.membership.elected(leadership.term);
+        } else {
             // Consensus requests no other snapshot for a peer before the last one has ended, even
             // if this member leads again.
             for to in self.snapshots.leadership_lost() {

@@ -49,6 +49,11 @@ pub enum Effect<'a> {
         /// A position in the leader's log.
         seen: units::Position,
     },
+    /// As [`node::Effect::RivalLeader`]: the member must stop.
+    RivalLeader {
+        /// The other leader.
+        leader: NodeId,
+    },
     /// As [`node::Effect::Outdated`]: the member must stop.
     Outdated {
         /// The leader that has received the acknowledgement.

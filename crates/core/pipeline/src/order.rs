@@ -228,6 +228,7 @@ impl<M: StateMachine> Orderer<M> {
                 Effect::ForeignHistory { leader, committed, seen }
             }
             NodeEffect::HandingOver { to, lag } => Effect::HandingOver { to, lag },
+            NodeEffect::RivalLeader { leader } => Effect::RivalLeader { leader },
             NodeEffect::Outdated { leader, index } => Effect::Outdated { leader, index },
             NodeEffect::ReadDone { ticket } => {
                 self.readable.push(ticket);

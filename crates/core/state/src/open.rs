@@ -40,7 +40,7 @@ mod v2;
 pub use self::limits::Forbidden;
 pub use self::rules::incompatibility;
 pub use self::store_json::{StoreJson, read_store, read_store_without_data, read_v2, write_store};
-pub use self::transitions::{finish, reopen, seed};
+pub use self::transitions::{finish, reopen, seed, seed_origin};
 pub use self::v2::{V2Content, is_refused_by_version, v2_changes};
 pub use crate::codec::etcd_v2::V2Request;
 pub use crate::codec::operation::{ClusterTransition, remember_origin, transition};

@@ -139,6 +139,7 @@ impl<M: BasicMachine> Environment for Shared<M> {
             Effect::ForeignHistory { leader, seen, .. } => {
                 return Err(StopReason::ForeignHistory { leader, index: seen.index });
             }
+            Effect::RivalLeader { leader } => return Err(StopReason::RivalLeader { leader }),
             Effect::Outdated { leader, index } => {
                 return Err(StopReason::Outdated { leader, index });
             }

@@ -84,6 +84,12 @@ pub enum StopReason {
         /// An index in its log.
         index: Index,
     },
+    /// The member is the only voter that it knows, but its cluster has another leader.
+    #[error("this member has run as the only voter, but {leader} leads: its data is an old copy")]
+    RivalLeader {
+        /// The other leader.
+        leader: NodeId,
+    },
     /// The log is an old copy, or was emptied.
     #[error("the log lacks index {index}, but this member has acknowledged it to {leader}")]
     Outdated {

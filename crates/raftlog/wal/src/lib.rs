@@ -65,6 +65,7 @@ mod open;
 mod reader;
 mod record;
 mod replay;
+mod salvage;
 mod segment;
 mod torn;
 mod wal;

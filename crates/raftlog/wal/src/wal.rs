@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Instant;
 
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
-use units::{Entry, HardState, Position, planted};
+use units::{Entry, HardState, Index, Position, planted};
 
 use crate::contents::{Contents, EntryLocation, Shared};
 use crate::directory::Directory;
@@ -159,6 +159,20 @@ impl Wal {
         segment_bytes: u64,
     ) -> Result<Opened, Fault> {
         open::open(Directory::new(files, directory), segment_bytes)
+    }
+
+    /// Reads the consecutive entries of a damaged log from index `first` on, as far as they are
+    /// valid. It changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// When a file cannot be read.
+    pub fn salvage(
+        files: Arc<dyn Files>,
+        directory: &Path,
+        first: Index,
+    ) -> Result<Vec<Entry>, Fault> {
+        crate::salvage::valid_prefix(&Directory::new(files, directory), first)
     }
 
     /// The owner of a log that `open` has read, including its segments.

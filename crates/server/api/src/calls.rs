@@ -82,20 +82,13 @@ pub(crate) fn need(method: Method, caller: &Caller) -> Need {
     Need { voter: !is_for_learners(method), leader: caller.requires_leader, ..Need::DATA }
 }
 
-/// What keeps the member from serving a client's call. A client that finds no leader here is asked
-/// to connect anew, because behind a gateway its next attempt would fail too.
+/// What keeps the member from serving a client's call.
 pub(crate) fn obstacle(shared: &Shared, method: Method, caller: &Caller) -> Option<Obstacle> {
-    // etcd would have kept a stream that this member has ended, and would report no leader yet.
-    let is_early =
-        || shared.diversion.is_resumption(method, caller) && !shared.ends.is_leader_lost();
-    let obstacle = shared.obstacle(need(method, caller))?;
-    if obstacle == Obstacle::NoLeader {
-        if is_early() {
-            return None;
-        }
-        shared.diversion.dismiss(caller);
-    }
-    Some(obstacle)
+    // The stream may replace one that etcd would have kept, so it gets `no leader` no earlier.
+    let may_have_moved =
+        || caller.moves_streams && shared.probing.is_some() && !shared.ends.is_leader_lost();
+    let obstacle = shared.obstacle(need(method, caller));
+    obstacle.filter(|obstacle| *obstacle != Obstacle::NoLeader || !may_have_moved())
 }
 
 impl Table {
@@ -266,7 +259,7 @@ calls! {
         KvRange any Keys kv.send_range needs range: range_spliced(pb::RangeRequest) -> SplicedRange;
         KvRangeStream voter Keys kv.range_stream needs range:
             range_stream_spliced(pb::RangeRequest) -> Messages<spliced::RangeStreamResponse>;
-        KvPut voter Keys kv.put needs write: put_spliced(pb::PutRequest) -> spliced::PutResponse;
+        KvPut voter Keys kv.put needs space: put_spliced(pb::PutRequest) -> spliced::PutResponse;
         KvDeleteRange voter Keys kv.delete_range needs write:
             delete_range_spliced(pb::DeleteRangeRequest) -> spliced::DeleteRangeResponse;
         KvTxn voter Keys kv.txn needs txn: txn_spliced(pb::TxnRequest) -> spliced::TxnResponse;
@@ -290,14 +283,14 @@ calls! {
     };
 
     Lease {
-        LeaseLeaseGrant voter Identity lease.lease_grant needs write:
+        LeaseLeaseGrant voter Identity lease.lease_grant needs space:
             lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
         LeaseLeaseRevoke voter Identity lease.lease_revoke needs write:
             lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
         LeaseLeaseKeepAlive voter Keys lease.lease_keep_alive:
             lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
             -> Messages<pb::LeaseKeepAliveResponse>;
-        LeaseLeaseTimeToLive voter Identity lease.lease_time_to_live needs read:
+        LeaseLeaseTimeToLive voter Identity lease.lease_time_to_live needs time_to_live:
             lease_time_to_live(pb::LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse;
         LeaseLeaseLeases voter Identity lease.lease_leases:
             lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
@@ -389,9 +382,9 @@ calls! {
     };
 
     Election {
-        ElectionCampaign voter Keys added.election.campaign needs write:
+        ElectionCampaign voter Keys added.election.campaign needs space:
             campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
-        ElectionProclaim voter Keys added.election.proclaim needs write:
+        ElectionProclaim voter Keys added.election.proclaim needs space:
             proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
         ElectionLeader voter Keys added.election.leader needs read:
             leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
@@ -402,7 +395,7 @@ calls! {
     };
 
     Lock {
-        LockLock voter Keys added.lock.lock needs write:
+        LockLock voter Keys added.lock.lock needs space:
             lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
         LockUnlock voter Keys added.lock.unlock needs write:
             unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;

@@ -1,10 +1,14 @@
 //! Sends clients to other members while this one is not [fit](Fitness).
 //!
-//! **A write is refused only before its handler runs**, so the client's next attempt cannot apply
-//! it twice. Reads that wait are refused too, and streams of watchers and keep-alives end.
+//! The member cannot know whether a client has another endpoint, so all of this must be harmless
+//! for a client that has none:
 //!
-//! Go's client does not say whether it has another endpoint, and gives up after 100 attempts. So a
-//! call that keeps [returning](returns) is admitted, and waits as it would in etcd.
+//! - Only calls that the client [retries] are refused. **A write is refused only before its handler
+//!   runs**, so the retry cannot apply it twice.
+//! - Go's client gives up after 100 attempts. A call that keeps [returning](returns) is therefore
+//!   admitted, and waits as it would in etcd.
+//! - Streams end only if the client has opted in. To reopen a stream, Go's client needs a login,
+//!   which needs a quorum, and it resumes quiet watchers at revisions that may be compacted.
 
 pub(crate) mod demand;
 mod returns;
@@ -14,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use lifecycle::Fitness;
+use lifecycle::{Fitness, Obstacle};
 use metrics::Page;
 use parking_lot::Mutex;
 use proto::Method;
@@ -43,6 +47,19 @@ const STREAMS_BOUNCE_FOR: Duration = Duration::from_secs(1);
 /// machine cannot be told apart, and this one may have another endpoint.
 const STREAM_LIFE_MAX: Duration = Duration::from_secs(5);
 
+/// A drained member lets younger connections be. They may have come back for lack of another
+/// member, and each handshake delays the client's calls.
+const DRAINED_CONNECTION_AGE: Duration = Duration::from_secs(5);
+
+/// Whether the client retries this call after [`proto::DIVERTED`].
+pub(crate) fn retries(method: Method, caller: &Caller) -> bool {
+    match caller.failover {
+        Failover::Unknown => false,
+        Failover::NextEndpoint => method != Method::KvRangeStream,
+        _ => true,
+    }
+}
+
 /// Completes with the status that ends a stream.
 pub(crate) type Diverted = Pin<Box<dyn Future<Output = Status> + Send + Sync>>;
 
@@ -52,7 +69,9 @@ pub(crate) struct Diversion {
     /// Whether the member is not fit. Each call reads this.
     is_active: AtomicBool,
     fitness: watch::Sender<Fitness>,
-    /// Wakes the reads that wait when the member stops being current.
+    /// Whether a client has logged in at another member since the fitness last changed.
+    others_serve: AtomicBool,
+    /// Wakes the reads that wait when the member gets stuck.
     fell_behind: Notify,
     returns: Mutex<Returns>,
     count: AtomicU64,
@@ -65,13 +84,16 @@ impl Diversion {
             return;
         }
         self.is_active.store(fitness != Fitness::Fit, Ordering::Relaxed);
+        self.others_serve.store(false, Ordering::Relaxed);
         self.fitness.send_replace(fitness);
-        if former.is_current() && !fitness.is_current() {
+        if !former.is_stuck() && fitness.is_stuck() {
             self.fell_behind.notify_waiters();
         }
         if let Some(problem) = fitness.problem() {
             // A member catches up at the end of each partition.
-            if (former, fitness) != (Fitness::CutOff, Fitness::Behind) {
+            if (former, fitness) != (Fitness::CutOff, Fitness::Behind)
+                && former.problem() != Some(problem)
+            {
                 warn!("reason" = problem, "sending clients to other members");
             }
         } else {
@@ -107,7 +129,7 @@ impl Diversion {
         demand: Demand,
         request_timeout: Duration,
     ) -> Result<(), Status> {
-        if demand.is_met_by(self.fitness()) {
+        if !retries(method, caller) || demand.is_met_by(self.fitness(), caller.failover) {
             return Ok(());
         }
         let attempt = Attempt::of_call(method, caller, demand.digest);
@@ -143,15 +165,15 @@ impl Diversion {
         }
     }
 
-    /// The end of a stream that this caller opens. A client that may not resume it keeps it for as
-    /// long as it would with etcd.
+    /// The end of a stream that this caller opens. Unless it has opted in, it keeps the stream
+    /// for at least as long as it would with etcd, which exits if its disk is full.
     pub(crate) fn end_of(self: &Arc<Self>, method: Method, caller: &Caller) -> Diverted {
         let (this, caller) = (Arc::clone(self), caller.clone());
         Box::pin(async move {
             let (attempt, mut fitness) = (Attempt::of_stream(method, &caller), this.watch());
-            let must_end = |fitness: &Fitness| match caller.failover {
-                Failover::Unknown => *fitness == Fitness::Full,
-                _ => !fitness.keeps_streams(),
+            let must_end = |fitness: &Fitness| match caller.moves_streams {
+                true => !fitness.keeps_streams(),
+                false => *fitness == Fitness::Full && method == Method::WatchWatch,
             };
             loop {
                 fitness.wait_for(must_end).await.map(drop).expect("this future holds the sender");
@@ -169,18 +191,38 @@ impl Diversion {
         })
     }
 
-    /// Whether this call probably resumes a stream that this member has ended.
-    pub(crate) fn is_resumption(&self, method: Method, caller: &Caller) -> bool {
-        matches!(method, Method::WatchWatch | Method::LeaseLeaseKeepAlive)
-            && self.concerns(caller)
-            && self.returns.lock().is_expected(Attempt::of_stream(method, caller), Instant::now())
+    /// Steers Go's client to another member in ways that its application does not see.
+    pub(crate) fn redirect(&self, method: Method, caller: &Caller, obstacle: Option<Obstacle>) {
+        let has_no_leader = obstacle == Some(Obstacle::NoLeader);
+        // Go's client logs in before each stream, which it cannot have done here.
+        if has_no_leader && method == Method::LeaseLeaseKeepAlive && caller.token.is_some() {
+            self.others_serve.store(true, Ordering::Relaxed);
+        }
+        // With two endpoints, round robin sends each successful login to the other member, and the
+        // keep-alive stream that follows it to this one. A new connection breaks that rhythm.
+        let risks_lease = has_no_leader
+            && matches!(method, Method::LeaseLeaseKeepAlive | Method::AuthAuthenticate);
+        let is_drained = self.fitness() == Fitness::Drained
+            && caller.connection.opened.elapsed() >= DRAINED_CONNECTION_AGE;
+        if risks_lease || is_drained {
+            self.dismiss(caller);
+        }
     }
 
-    /// Asks a client to connect anew, if this member is not fit and the client takes that well.
-    pub(crate) fn dismiss(&self, caller: &Caller) {
-        if caller.failover == Failover::NextEndpoint && self.concerns(caller) {
+    /// Asks Go's client to reconnect, so that a load balancer can choose another member. Its open
+    /// calls and streams continue. Its round robin restarts at a random endpoint, so doing this
+    /// after each failed call would bring more calls to this member.
+    fn dismiss(&self, caller: &Caller) {
+        if caller.failover == Failover::NextEndpoint && self.may_dismiss(caller) {
             caller.connection.dismiss();
         }
+    }
+
+    /// If the quorum is lost, a load balancer has no healthy member for a new connection.
+    fn may_dismiss(&self, caller: &Caller) -> bool {
+        self.fitness() != Fitness::CutOff
+            || self.others_serve.load(Ordering::Relaxed)
+            || caller.moves_streams
     }
 
     fn record(&self, attempt: Attempt, caller: &Caller) -> Persistence {
@@ -196,5 +238,28 @@ impl Diversion {
     fn refusal(&self) -> Status {
         self.count.fetch_add(1, Ordering::Relaxed);
         error::diverted()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_keeps_its_connection_while_the_quorum_may_be_lost() {
+        for (fitness, token, has_opted_in, is_dismissed) in [
+            (Fitness::CutOff, None, false, false),
+            (Fitness::CutOff, None, true, true),
+            (Fitness::CutOff, Some("from another member"), false, true),
+            (Fitness::Behind, None, false, true),
+        ] {
+            let (diversion, mut caller) = (Diversion::default(), Caller::default());
+            caller.failover = Failover::NextEndpoint;
+            caller.token = token.map(Arc::from);
+            caller.moves_streams = has_opted_in;
+            diversion.set(fitness);
+            diversion.redirect(Method::LeaseLeaseKeepAlive, &caller, Some(Obstacle::NoLeader));
+            assert_eq!(diversion.may_dismiss(&caller), is_dismissed);
+        }
     }
 }

@@ -200,7 +200,12 @@ impl Pages {
             Check::LinearizableRead => {
                 let fitness = self.shared.diversion.fitness();
                 match fitness.problem() {
-                    Some(problem) if !fitness.is_current() => Err(problem.to_owned()),
+                    // The check waits as in etcd. Otherwise a short loss of the quorum would make a
+                    // load balancer drop all members.
+                    Some(problem) if fitness == lifecycle::Fitness::CutOff => {
+                        self.read_one(Freshness::Linearizable).await.map_err(|_| problem.to_owned())
+                    }
+                    Some(problem) if !fitness.is_ready() => Err(problem.to_owned()),
                     _ => self.read_one(Freshness::Linearizable).await,
                 }
             }

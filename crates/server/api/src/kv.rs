@@ -7,6 +7,7 @@ use budget::{Grant, Purpose};
 use futures_util::{StreamExt, stream};
 use lifecycle::Need;
 use prost::Message;
+use proto::Method;
 use proto::NESTING_MAX;
 use proto::etcdserverpb::range_request::SortTarget;
 use proto::etcdserverpb::request_op::Request as Operation;
@@ -29,6 +30,7 @@ use units::{Revision, planted};
 
 use crate::activity::{received, sent};
 use crate::attributes::Described;
+use crate::diversion::retries;
 use crate::error;
 use crate::identify::Identity;
 use crate::shared::{Shared, expect_outcome};
@@ -88,8 +90,10 @@ impl Kv {
             StreamRefusal::Filters => error::range_stream_filters(),
             StreamRefusal::Order => error::range_stream_sort(),
         })?;
-        if !request.serializable {
-            self.shared.linearize_for(caller).await?;
+        match (request.serializable, retries(Method::KvRangeStream, caller)) {
+            (true, _) => {}
+            (false, true) => self.shared.linearize_for(caller).await?,
+            (false, false) => self.shared.linearize().await?,
         }
         let identity = self.shared.identify(caller).await?;
         permit_range(&self.shared.handle.published(), &identity, &request)

@@ -102,8 +102,12 @@ impl Api {
         task.spawn(async move {
             let own = handle.identity().node.0;
             let is_drained = || handle.peek(|state| state.registry().drained.contains(&own));
-            let report =
-                |fitness| diversion.set(if is_drained() { Fitness::Drained } else { fitness });
+            let report = |fitness| match fitness {
+                Fitness::Fit | Fitness::LowOnSpace if is_drained() => {
+                    diversion.set(Fitness::Drained)
+                }
+                fitness => diversion.set(fitness),
+            };
             handle.probe(report).await;
         });
         self.pages.shared.probing = Some(Arc::new(task));
@@ -218,7 +222,11 @@ impl Api {
 
 impl Hooks for Shared {
     fn precheck(&self, method: Method, caller: &Caller, headers: &HeaderMap) -> Result<(), Status> {
-        gate::admit(method, headers, obstacle(self, method, caller))
+        let obstacle = obstacle(self, method, caller);
+        if self.diversion.concerns(caller) {
+            self.diversion.redirect(method, caller, obstacle);
+        }
+        gate::admit(method, headers, obstacle)
     }
 
     fn received(&self, connection: &Connection, bytes: usize) {

@@ -5,7 +5,7 @@ pub(crate) mod places;
 
 use std::time::{Duration, Instant};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt, StreamExt, stream};
 use host::WatchStream;
 use prost::Message;
@@ -19,6 +19,7 @@ use services::{Caller, Messages, PayloadKind, Unsent, WatchPiece};
 use state::Published;
 use state::auth::Access;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 use tonic::Status;
 use units::{Revision, planted};
 use watch::{Create, Filters, WatchId};
@@ -51,6 +52,9 @@ const UNCONFIRMED_MAX: usize = 2 * REQUESTS_PER_RECEIPT;
 /// After so many bytes, a stream lets the other tasks of its thread run. Encoding and sending them
 /// takes some tenths of a millisecond.
 const TURN_BYTES: usize = 256 << 10;
+
+/// How long the end of a stream waits for its resume point. A stalled disk can block the hub.
+const RESUME_POINT_WAIT: Duration = Duration::from_millis(500);
 
 /// The handlers of the calls.
 pub(crate) struct Watch {
@@ -86,7 +90,11 @@ impl Watch {
             denied: None,
             encoding: None,
             unsent: None,
+            ending: None,
         };
+        if caller.wants_resume_points {
+            watching.changes.subscribe_to_resume_points().map_err(error::of_host)?;
+        }
         let fragment_bytes_max = self.shared.options.message_bytes_max();
         let limits = Limits { fragment_bytes_max, piece_bytes: PIECE_BYTES };
         // Boxed, because each piece moves it.
@@ -130,6 +138,8 @@ struct Watching {
     changes: WatchStream,
     /// The status with which this member ends the stream.
     end: WhenWoken<BoxFuture<'static, Status>>,
+    /// That status, while the stream waits for its last resume point.
+    ending: Option<Status>,
     watchers: Watchers,
     places: Places,
     /// Whether a watcher was requested. The first one has counted toward the rate with the call.
@@ -167,7 +177,9 @@ impl Watching {
             if let Some(encoding) = self.encoding.take() {
                 return self.encode(encoding, limits).await;
             }
-            let accepts = self.unconfirmed < UNCONFIRMED_MAX && self.denied.is_none();
+            let accepts = self.unconfirmed < UNCONFIRMED_MAX
+                && self.denied.is_none()
+                && self.ending.is_none();
             // `select!` drops the branches that lose. No message is lost, because each branch takes
             // its message only when it completes.
             tokio::select! {
@@ -184,6 +196,14 @@ impl Watching {
                         self.unconfirmed -= REQUESTS_PER_RECEIPT;
                         continue;
                     }
+                    if lazy.is_resume_point {
+                        if let Some(status) = self.ending.clone() {
+                            self.end = WhenWoken::new(ready(status).boxed());
+                        }
+                        if lazy.response.revision == Revision(0) {
+                            continue;
+                        }
+                    }
                     self.places.answered(lazy.response.id, &lazy.response.body);
                     self.watchers.answered(lazy.response.id, &lazy.response.body);
                     let sent = Sent::of(&lazy);
@@ -193,9 +213,20 @@ impl Watching {
                     let header = self.service.header_without_revision();
                     self.encoding = Some((Encoding::new(lazy, header), sent, Duration::ZERO));
                 }
-                status = self.end.next(FutureExt::poll_unpin) => return Err(status),
+                status = self.end.next(FutureExt::poll_unpin) => self.begin_end(status)?,
             }
         }
+    }
+
+    /// Returns the status that ends the stream, unless a resume point must come first.
+    fn begin_end(&mut self, status: Status) -> Result<(), Status> {
+        let is_wanted = self.caller.moves_streams || self.caller.wants_resume_points;
+        if !is_wanted || self.ending.is_some() || self.changes.request_resume_point().is_err() {
+            return Err(status);
+        }
+        self.ending = Some(status.clone());
+        self.end = WhenWoken::new(sleep(RESUME_POINT_WAIT).map(|()| status).boxed());
+        Ok(())
     }
 
     async fn take(&mut self, request: WatchRequest) -> Result<(), Status> {
@@ -205,7 +236,7 @@ impl Watching {
             let permitted = tokio::select! {
                 biased;
                 permitted = permit_watcher(&self.service, &self.caller, request) => permitted,
-                status = self.end.next(FutureExt::poll_unpin) => return Err(status),
+                status = self.end.next(FutureExt::poll_unpin) => return self.begin_end(status),
             };
             if let Err(status) = permitted.and_then(|identity| self.admit(&identity, request)) {
                 self.denied = Some(encode::denied(&status, self.service.header()));

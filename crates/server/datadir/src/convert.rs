@@ -17,9 +17,11 @@ use std::sync::Arc;
 
 use backend::Backend;
 use consensus::{Start, StartMismatch};
+use home::HighWaterMark;
+use lifecycle::StopReason;
 use raftlog::{Identity, Opened};
 use state::{Machine, Published};
-use units::Time;
+use units::{Index, Time};
 
 use self::keyspace::Keyspace;
 use crate::directory::{PartNames, log_folder};
@@ -137,7 +139,7 @@ pub(crate) struct Stopped {
     pub(crate) root: PathBuf,
     /// The parts that wrote it.
     pub(crate) chosen: ChosenStores,
-    log: PathBuf,
+    pub(crate) log: PathBuf,
     pub(crate) engine: PathBuf,
 }
 
@@ -146,12 +148,12 @@ pub(crate) struct LastState {
     pub(crate) machine: Machine,
     /// The ids of the member and its cluster.
     pub(crate) identity: Identity,
-    /// Whether the log lacks the engine's last entry, so that none of its entries was applied.
+    /// Whether the log lacks the engine's last entry, or ends before the high-water mark.
     ///
     /// No write is missing after a crash during the installation of a snapshot, and a copy of a
     /// running member has a state that existed. But the log may also be left over from before the
     /// member got a `--wal-dir`. Then the last writes are in that directory.
-    pub(crate) is_engine_ahead: bool,
+    pub(crate) is_log_stale: bool,
 }
 
 impl Stopped {
@@ -191,8 +193,28 @@ impl Stopped {
         Source::hold([self.log.clone(), self.engine.clone()])
     }
 
-    /// Copies the log and the engine to the target's temporary folder, and opens them there.
+    pub(crate) fn high_water_mark(&self) -> Result<Index, Error> {
+        Ok(Index(HighWaterMark::at(&self.root.join("member")).read()?))
+    }
+
+    /// Like [`open_any_copy`](Self::open_any_copy), but refuses a stale log. The new directory
+    /// has no mark, so its member would not notice.
     pub(crate) fn open_copy(
+        &self,
+        source: &Source,
+        target: &Target,
+        tell: Tell<'_>,
+    ) -> Result<(Opened, Arc<dyn Backend>), Error> {
+        let (opened, backend) = self.open_any_copy(source, target, tell)?;
+        let (synced, last) = (self.high_water_mark()?, opened.last.index);
+        if last < synced {
+            return Err(Error::DataDir(StopReason::StaleLog { synced, last }.to_string()));
+        }
+        Ok((opened, backend))
+    }
+
+    /// Copies the log and the engine to the target's temporary folder, and opens them there.
+    fn open_any_copy(
         &self,
         source: &Source,
         target: &Target,
@@ -203,6 +225,21 @@ impl Stopped {
         open(&self.chosen, &copies[0], &copies[1])
     }
 
+    /// Checks, after the log was applied, that the cluster knows the member that wrote it.
+    pub(crate) fn check_log_owner(&self, owner: Identity, machine: &Machine) -> Result<(), Error> {
+        let (members, id) = (&machine.published().members, owner.node);
+        let is_known = members.current.contains_key(&id) || members.removed.contains(&id);
+        if is_known || members.current.is_empty() || self.chosen.names.is_of_journal() {
+            return Ok(());
+        }
+        Err(Error::DataDir(format!(
+            "the raft log in {} was written by member {id}, which the data does not list: the log \
+             belongs to another cluster, or the member had not finished joining; set --wal-dir to \
+             the right log, or run etcdutl snapshot salvage with an empty directory as --wal-dir",
+            self.log.display()
+        )))
+    }
+
     /// Opens a copy, and applies all entries of its log.
     pub(crate) fn last_state(
         &self,
@@ -211,16 +248,17 @@ impl Stopped {
         target: &Target,
         tell: Tell<'_>,
     ) -> Result<LastState, Error> {
-        let (opened, backend) = self.open_copy(source, target, tell)?;
+        let (opened, backend) = self.open_any_copy(source, target, tell)?;
         let mut machine = machine::open(&backend, learners_max)?;
         let applied = machine::marker(machine.published());
-        let is_engine_ahead = match Start::of(&opened, &applied) {
+        let is_log_stale = match Start::of(&opened, &applied) {
             Ok(_) => {
                 each_chunk(&opened, applied.position.index, &mut |chunk| {
                     machine.apply(Time::default(), &chunk)?;
                     Ok(())
                 })?;
-                false
+                self.check_log_owner(opened.identity, &machine)?;
+                opened.last.index < self.high_water_mark()?
             }
             // The engine of a journal's member is all of its state.
             Err(StartMismatch::EngineAhead) => !self.chosen.names.is_of_journal(),
@@ -232,7 +270,7 @@ impl Stopped {
                 )));
             }
         };
-        Ok(LastState { machine, identity: opened.identity, is_engine_ahead })
+        Ok(LastState { machine, identity: opened.identity, is_log_stale })
     }
 }
 
@@ -279,7 +317,7 @@ fn check_there(chosen: &ChosenStores, log: &Path, engine: &Path) -> Result<(), E
     } else {
         return Ok(());
     };
-    Err(Error::DataDir(missing))
+    Err(Error::DataDir(format!("{missing}; etcdutl snapshot salvage saves the data that is left")))
 }
 
 /// Opens the raft log and the engine. This locks both.

@@ -128,9 +128,9 @@ fn last_state(
     source: &Source,
     target: &Target,
 ) -> Result<(Machine, Identity), Error> {
-    let LastState { machine, identity, is_engine_ahead } =
+    let LastState { machine, identity, is_log_stale } =
         stopped.last_state(source, LEARNERS_MAX, target, &mut |_| {})?;
-    if is_engine_ahead {
+    if is_log_stale {
         return Err(Error::DataDir(format!(
             "the raft log in {} does not contain entry {}, the last one that the engine has \
              applied: if the member's log is in another directory, set --wal-dir to that; for a \

@@ -10,6 +10,8 @@
 //!   DIR/member/reserve  space that is freed when the disk is nearly full
 //!   DIR/member/snap/db  a text that makes etcd refuse the directory
 //!
+//!   DIR/member/high-water-mark  an index that the raft log must reach
+//!
 //!   DIR/member/converting    a conversion from etcd that is in progress
 //!   DIR/member/etcd-former   etcd's files after the conversion, which nothing reads
 //!   DIR/member/leaving       a conversion for etcd that is in progress
@@ -23,6 +25,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use home::HighWaterMark;
 use lifecycle::Contents;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -98,6 +101,12 @@ impl DataDir {
         })
     }
 
+    /// The mark that shows whether the log is stale or missing.
+    #[must_use]
+    pub fn high_water_mark(&self) -> HighWaterMark {
+        HighWaterMark::at(&self.member)
+    }
+
     /// Where the log is, and how it is written.
     #[must_use]
     pub fn log_site(&self) -> LogSite<'_> {
@@ -142,6 +151,15 @@ impl DataDir {
         check_ours(&self.root)?;
         write_placeholder(&self.member)
     }
+}
+
+/// The sentence that names the command for a damaged data directory.
+#[must_use]
+pub fn salvage_hint(data_dir: &Path, wal_dir: Option<&Path>) -> String {
+    let wal_dir =
+        wal_dir.map(|path| format!(" --wal-dir {}", shell_word(path))).unwrap_or_default();
+    let flags = format!("--data-dir {}{wal_dir}", shell_word(data_dir));
+    format!("to save the intact data, run etcdutl snapshot salvage {flags} salvaged.db")
 }
 
 /// The name of the log's directory. It contains the part's name, so that no part opens the log of

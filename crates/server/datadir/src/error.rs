@@ -36,6 +36,12 @@ impl From<Unavailable> for Error {
     }
 }
 
+impl From<home::Fault> for Error {
+    fn from(fault: home::Fault) -> Self {
+        Self::Engine(fault.into())
+    }
+}
+
 impl From<bolt::Error> for Error {
     fn from(error: bolt::Error) -> Self {
         Self::DataDir(error.to_string())

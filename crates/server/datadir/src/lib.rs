@@ -43,7 +43,9 @@ mod target;
 
 pub use convert::{Conversion, Converted};
 pub use copy::StateCopy;
-pub use directory::{DataDir, DataLocation, PartNames, raise_descriptors_max, shell_word};
+pub use directory::{
+    DataDir, DataLocation, PartNames, raise_descriptors_max, salvage_hint, shell_word,
+};
 pub use error::{Error, Unavailable};
 pub use local_copy::LocalCopy;
 pub use ownership::return_to_owner;

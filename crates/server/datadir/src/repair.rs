@@ -3,10 +3,12 @@
 //! ```text
 //!   DIR/member/repair/damaged   a note that the next start must replace the engine, and why
 //!   DIR/member/repair/copy      the engine in which a copy from other members is verified
+//!   DIR/member/repair/forked    a note that the member has led apart from its cluster
 //!   DIR/member/repair/former    the engine that a start has last replaced
 //!   DIR/member/repair/left-open a note that the other members have left etcd for a closed cluster
 //!   DIR/member/repair/outdated  a note that the log lacks acknowledged entries, and why
 //!   DIR/member/repair/refused   a note that the other members have another history
+//!   DIR/member/repair/stale     a note that the log ends before the high-water mark
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -43,13 +45,23 @@ impl DataDir {
         self.write_note(&self.refusal_note(), why)
     }
 
-    /// Durably removes the note that the log is outdated, if there is one.
+    /// Durably removes the notes that the log is outdated or forked, if they exist.
     ///
     /// # Errors
     ///
     /// When the file system reports an error.
     pub fn clear_outdated(&self) -> Result<(), Error> {
-        let note = self.path_of(RepairNote::Outdated);
+        self.clear_note(RepairNote::Outdated)?;
+        self.clear_note(RepairNote::Forked)
+    }
+
+    /// Durably removes a note, if it exists.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn clear_note(&self, note: RepairNote) -> Result<(), Error> {
+        let note = self.path_of(note);
         removed(&note, fs::remove_file(&note).and_then(|()| self.sync_names()))
     }
 
@@ -79,6 +91,7 @@ impl DataDir {
     pub fn adopt_copy(&self, fit_log: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
         self.set_engine_aside()?;
         fit_log()?;
+        self.high_water_mark().reset()?;
         self.rename(&self.copy(), &self.engine)?;
         self.clear_outdated()
     }
@@ -129,9 +142,14 @@ impl DataDir {
 
     /// The gravest note that a start has left, and its text.
     pub(crate) fn note(&self) -> Result<Option<(RepairNote, String)>, Error> {
-        for note in
-            [RepairNote::Outdated, RepairNote::LeftOpen, RepairNote::Damaged, RepairNote::Removed]
-        {
+        for note in [
+            RepairNote::Forked,
+            RepairNote::Outdated,
+            RepairNote::LeftOpen,
+            RepairNote::Damaged,
+            RepairNote::Stale,
+            RepairNote::Removed,
+        ] {
             if let Some(why) = read_note(&self.path_of(note))? {
                 return Ok(Some((note, why)));
             }
@@ -175,9 +193,11 @@ impl DataDir {
     fn path_of(&self, note: RepairNote) -> PathBuf {
         self.repair().join(match note {
             RepairNote::Damaged => "damaged",
+            RepairNote::Forked => "forked",
             RepairNote::LeftOpen => "left-open",
             RepairNote::Outdated => "outdated",
             RepairNote::Removed => "removed",
+            RepairNote::Stale => "stale",
         })
     }
 

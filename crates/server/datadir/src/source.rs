@@ -32,7 +32,7 @@ struct Held {
 }
 
 impl Source {
-    /// Locks all files, or returns [`Error::InUse`].
+    /// Locks all files, or returns [`Error::InUse`]. A missing directory has none.
     pub(crate) fn hold(roots: [PathBuf; 2]) -> Result<Self, Error> {
         let mut files = Vec::new();
         for (root, path) in oldest_first(&roots)? {
@@ -61,7 +61,7 @@ impl Source {
 
     /// Copies the log's directory, and the engine's if there is a second target.
     pub(crate) fn copy(&self, targets: &[PathBuf], tell: Tell<'_>) -> Result<(), Error> {
-        for (root, target) in self.roots.iter().zip(targets) {
+        for (root, target) in self.roots.iter().zip(targets).filter(|(root, _)| !is_missing(root)) {
             copy_folders(root, target).map_err(|error| refused("making", target, &error))?;
         }
         let files = || self.files.iter().filter(|held| held.root < targets.len());
@@ -82,6 +82,10 @@ impl Source {
         }
         Ok(())
     }
+}
+
+fn is_missing(directory: &Path) -> bool {
+    matches!(directory.try_exists(), Ok(false))
 }
 
 /// Creates the folders of a directory in a new one. An engine needs its empty folders, too.
@@ -111,7 +115,7 @@ fn copy(mut file: &File, target: &Path, tell: &mut dyn FnMut(u64)) -> io::Result
 /// All files below the roots, sorted by path.
 fn names(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>, Error> {
     let mut names = Vec::new();
-    for (nth, root) in roots.iter().enumerate() {
+    for (nth, root) in roots.iter().enumerate().filter(|(_, root)| !is_missing(root)) {
         let mut below = vec![PathBuf::new()];
         while let Some(directory) = below.pop() {
             let whole = root.join(&directory);

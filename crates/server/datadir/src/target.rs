@@ -51,7 +51,7 @@ impl Target {
             Self::is_free(root)?.then_some(()).ok_or_else(occupied)
         };
         check_free()?;
-        for source in sources {
+        for source in sources.iter().filter(|source| source.exists()) {
             check_apart(root, source)?;
         }
         let existed = root.exists();

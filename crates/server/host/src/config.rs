@@ -93,6 +93,8 @@ pub struct Resources {
     pub upkeep_slowdown: u32,
     /// Whether the member is a founder that waits for [`Handle::trust`](crate::Handle::trust).
     pub distrusts_peers: bool,
+    /// The mark by which a start notices a stale log. Only a log that is synced can have one.
+    pub high_water_mark: Option<home::HighWaterMark>,
 }
 
 impl Default for Resources {
@@ -101,6 +103,7 @@ impl Default for Resources {
             memory: Memory::unlimited(),
             upkeep_slowdown: scheduler::DEFAULT_SLOWDOWN,
             distrusts_peers: false,
+            high_water_mark: None,
         }
     }
 }

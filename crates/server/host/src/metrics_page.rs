@@ -153,6 +153,7 @@ impl MetricsPage {
                 continue;
             }
             page.add("etcd_network_active_peers", &both, transport.connected(*id).is_some());
+            page.add("etcdd_network_inbound_only_peers", &both, transport.is_inbound_only(*id));
             let Some(traffic) = transport.traffic(*id) else { continue };
             let (to, from) = ([("To", &*peer)], [("From", &*peer)]);
             page.add("etcd_network_peer_sent_bytes_total", &to, traffic.sent_bytes);

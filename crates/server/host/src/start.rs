@@ -6,8 +6,9 @@ mod wiring;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backend::Backend;
+use backend::{Backend, Fault};
 use consensus::{Consensus, StartMismatch};
+use home::HighWaterMark;
 use hosting::{Clock, Ids, Spool, entropy, unix_ms};
 use machine_etcd::{EtcdMachine, marker};
 use mvcc::Budget;
@@ -26,7 +27,7 @@ use self::recovery::force_new_cluster;
 use self::wiring::Foundation;
 use crate::config::{Config, Journaling, Resources};
 use crate::disks::space::{Space, SpaceLevel};
-use crate::disks::{MeteredEngine, MeteredLog, Pace, Stores};
+use crate::disks::{MeteredEngine, MeteredLog, Pace, Stores, raise_mark};
 use crate::error::{StopReason, io_failure};
 use crate::handle::Handle;
 use crate::inbox::Inbox;
@@ -148,6 +149,9 @@ fn launch(
     // The file is removed only after `reconcile`. If the start fails before, the next one needs the
     // file to explain why the engine is ahead of the log.
     spool.installed().map_err(|error| io_failure("removing an installed snapshot", &error))?;
+    if let Some(mark) = &resources.high_water_mark {
+        check_high_water_mark(mark, &opened, &config)?;
+    }
     // Until the first check, every disk counts as ample, so this comes before all requests.
     space.check(SpaceLevel::Ample);
 
@@ -188,6 +192,7 @@ fn launch(
         stores: Arc::new(stores),
         free_space: space.free_space(),
         memory: resources.memory,
+        high_water_mark: resources.high_water_mark,
         clock,
         metrics,
         runtime,
@@ -229,6 +234,23 @@ fn open_state(
     check_members(config.members_max, machine.published())?;
     let begin = reconcile(opened, &marker(machine.published()), installing)?;
     Ok((machine, begin))
+}
+
+/// Rejects a log that ends before the mark. Otherwise writes the mark, so that it exists before the
+/// member acknowledges anything.
+fn check_high_water_mark(
+    mark: &HighWaterMark,
+    log: &Opened,
+    config: &Config,
+) -> Result<(), StopReason> {
+    if config.force_new_cluster {
+        mark.reset().map_err(Fault::from)?;
+    }
+    let (synced, last) = (Index(mark.read().map_err(Fault::from)?), log.last.index);
+    if last < synced {
+        return Err(StopReason::StaleLog { synced, last });
+    }
+    raise_mark(mark, log.hard_state.commit.min(last))
 }
 
 /// Rejects a consensus part that supports fewer members than the cluster has. It would commit

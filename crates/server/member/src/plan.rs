@@ -184,6 +184,11 @@ impl Plan {
         host_config(&self.config, &self.data.spool, members_max, memory.shares())
     }
 
+    /// The end of each error about damaged data.
+    pub(crate) fn salvage_hint(&self) -> String {
+        datadir::salvage_hint(&self.config.data_dir, self.config.wal_dir.as_deref())
+    }
+
     /// Where a repair stores its copy.
     pub(crate) fn scratch(&self) -> Scratch {
         let part = Arc::clone(&self.chosen.stores.engine);
@@ -380,6 +385,9 @@ impl Plan {
             let config = host::Config { trim: JOURNAL_TRIM, ..usual };
             host::start_journaled(parts, config, resources, journaling)
         } else {
+            let is_synced =
+                self.chosen.stores.log.is_durable() && !self.data.log_site().skips_syncs;
+            resources.high_water_mark = is_synced.then(|| self.data.high_water_mark());
             let config = host::Config { force_new_cluster, scratch: Some(self.scratch()), ..usual };
             host::start_with(parts, config, peers, resources)
         };
@@ -387,7 +395,8 @@ impl Plan {
             StopReason::LogAndEngineMismatch(what) => {
                 let (log, engine) = (self.data.log.display(), self.data.engine.display());
                 Error::DataDir(format!(
-                    "the raft log in {log} does not match the data in {engine}: {what}"
+                    "the raft log in {log} does not match the data in {engine}: {what}; {}",
+                    self.salvage_hint()
                 ))
                 .into()
             }

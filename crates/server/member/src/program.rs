@@ -196,7 +196,8 @@ fn write_out(text: &str) -> ExitCode {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => ExitCode::SUCCESS,
-        // No message, because the usual reason is a pipe that the reader has closed on purpose.
+        // Shells report this status for etcd, which dies by SIGPIPE.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(141),
         Err(_) => ExitCode::FAILURE,
     }
 }

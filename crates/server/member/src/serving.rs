@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use api::{Api, Logins};
 use autopilot::{enrolment, presence};
-use axum::Router;
+use axum::{Extension, Router};
 use budget::Holder;
 use config::{Config, Error};
 use host::Handle;
 use lifecycle::Wait;
+use links::ConnectionSource;
 use listen::{Bound, Client, Listening, Options, Ports, Workers};
 use port::ServedRequests;
 use services::{Connection, ConnectionBudget};
@@ -267,7 +268,13 @@ pub(crate) fn with_guests(
         None => acceptor,
     });
     let routes = move |client: Client| {
-        for_guests.as_ref().filter(|_| client.certificate.is_none()).unwrap_or(&served).clone()
+        let source = match (client.certificate, client.address, &for_guests) {
+            (Some(_), ..) => ConnectionSource::Certified,
+            (None, _, Some(for_guests)) => return for_guests.clone(),
+            (None, Some(address), None) => ConnectionSource::Address(address.ip()),
+            (None, None, None) => ConnectionSource::UnixSocket,
+        };
+        served.clone().layer(Extension(source))
     };
     (routes, Options::peers(acceptor))
 }

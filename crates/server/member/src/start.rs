@@ -100,7 +100,9 @@ pub(crate) fn conclude(machine: &mut Lifecycle, plan: &Plan, failure: Failure) -
     let mut event = Event::Failed(failure.cause());
     loop {
         event = match machine.next(event) {
-            Effect::End { next, .. } => return End { error: failure.into_error(), next },
+            Effect::End { next, .. } => {
+                return End { error: refusals::of_failure(failure, plan), next };
+            }
             Effect::Note(note) => match plan.data.leave_note(note, &failure.text()) {
                 Ok(()) => Event::Done,
                 Err(error) => {

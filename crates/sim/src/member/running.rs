@@ -597,6 +597,9 @@ impl Environment for Running {
                 let reason = StopReason::ForeignHistory { leader, committed, seen };
                 return Err(Violation(reason.to_string()).into());
             }
+            Effect::RivalLeader { leader } => {
+                return Err(Violation(StopReason::RivalLeader { leader }.to_string()).into());
+            }
             Effect::Outdated { leader, index } => {
                 return Err(MemberStop::Outdated(StopReason::LostAcknowledgedEntries {
                     leader,

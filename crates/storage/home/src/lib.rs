@@ -44,6 +44,7 @@ mod directories;
 mod engine;
 mod fault;
 mod freeing;
+mod high_water;
 mod home;
 mod lock;
 mod priority;
@@ -58,6 +59,7 @@ pub use directories::{ContentDir, sync_ancestors, sync_below, sync_directory, sy
 pub use engine::{Content, Engine};
 pub use fault::{Fault, catch_damage, is_damage};
 pub use freeing::{LastName, free_gradually, pace_freeing};
+pub use high_water::HighWaterMark;
 pub use home::{Home, HomeKind};
 pub use lock::{Access, Lockable};
 pub use priority::lower_priority;

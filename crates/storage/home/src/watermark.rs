@@ -1,7 +1,7 @@
 //! The number of durable batches, stored in a file of its own, so that a damaged content cannot
 //! lose it.
 
-use std::fs::File;
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -60,8 +60,17 @@ impl Watermark {
     ///
     /// [`Fault::Corrupt`] if the file is missing or both numbers are damaged, [`Fault::Io`].
     pub fn open(path: &Path) -> Result<Self, Fault> {
+        Self::open_with(path, File::options().read(true).write(true))
+    }
+
+    /// Reads the number without write access.
+    pub(crate) fn read(path: &Path) -> Result<u64, Fault> {
+        Ok(Self::open_with(path, File::options().read(true))?.number())
+    }
+
+    fn open_with(path: &Path, options: &OpenOptions) -> Result<Self, Fault> {
         let failed = |error: io::Error| Fault::reading(path, &error);
-        let file = File::options().read(true).write(true).open(path).map_err(failed)?;
+        let file = options.open(path).map_err(failed)?;
         let mut newest: Option<WrittenSlot> = None;
         for nth in 0..2 {
             let mut bytes = [0; NUMBER_BYTES + SUM_BYTES];

@@ -28,6 +28,7 @@ impl Lifecycle {
     pub(super) fn must_ask_first(&self, contents: &Contents) -> bool {
         self.flags.autopilot
             && contents.has_log
+            && !matches!(contents.note, Some((RepairNote::Forked, _)))
             && (contents.note.is_some() || !contents.has_engine)
     }
 

@@ -216,7 +216,9 @@ impl World {
                 member.log.install(marker.position);
                 self.handle(id, Event::SnapshotInstalled { marker });
             }
-            Effect::Outdated { .. } | Effect::ForeignHistory { .. } => {
+            Effect::Outdated { .. }
+            | Effect::ForeignHistory { .. }
+            | Effect::RivalLeader { .. } => {
                 panic!("no member loses its log")
             }
             Effect::ReadDone { ticket } => drop(self.member(id).done.insert(ticket)),

@@ -72,8 +72,19 @@ pub fn seed(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
     backend.sync()
 }
 
+/// Stores the [origin](Published::origin) in an engine that is being converted from etcd's files.
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn seed_origin(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
+    let mut batch = Batch::new();
+    batch.put(CLUSTER, ORIGIN, format!("{}", version.without_patch()).into_bytes());
+    backend.write(batch)
+}
+
 impl Published {
-    /// The version of etcd for which this closed cluster was open; `None` if that is not known.
+    /// The version of etcd from which this closed cluster came; `None` if that is not known.
     ///
     /// # Errors
     ///

@@ -103,7 +103,7 @@ impl Returns {
         }
     }
 
-    pub(super) fn is_expected(&self, attempt: Attempt, now: Instant) -> bool {
+    fn is_expected(&self, attempt: Attempt, now: Instant) -> bool {
         self.streaks.get(&attempt.key).is_some_and(|streak| streak.expires >= now)
     }
 }

@@ -54,7 +54,7 @@ type Pending<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
 
 impl Encoding {
     pub(super) fn new(lazy: LazyResponse, header: ResponseHeader) -> Self {
-        let LazyResponse { response, stored, .. } = lazy;
+        let LazyResponse { response, stored, is_resume_point, .. } = lazy;
         let header = Some(ResponseHeader { revision: response.revision.0, ..header });
         let message = WatchResponse { header, watch_id: response.id.0, ..WatchResponse::default() };
         Self::of(match response.body {
@@ -64,6 +64,9 @@ impl Encoding {
             }
             Body::Created => WatchResponse { created: true, ..message },
             Body::Events(delivery) => return Self { delivery, stored, ..Self::of(message) },
+            Body::Progress if is_resume_point => {
+                WatchResponse { cancel_reason: proto::RESUME_POINT.to_owned(), ..message }
+            }
             Body::Progress => message,
             Body::Refused(refusal) => WatchResponse {
                 watch_id: NO_WATCHER,

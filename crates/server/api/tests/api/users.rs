@@ -199,7 +199,9 @@ async fn a_delayed_call_needs_the_permission_when_it_runs() {
     let (world, root, ann) = secured().await;
     let chunks = world.kv().range_stream(with(&ann, get("a", "b"))).await.expect("it is permitted");
     revoke_writing(&world, &root).await;
-    chunks.into_inner().message().await.expect_err("the first chunk is read after the revocation");
+    world.kv().put(with(&root, put("a", "secret"))).await.expect("the administrator can write it");
+    let chunk = chunks.into_inner().message().await.expect("it was read before the revocation");
+    assert_eq!(chunk.and_then(|chunk| chunk.range_response).map(|range| range.kvs), Some(vec![]));
 
     for method in ["Snapshot", "Hash"] {
         let root = log_in(&world, "root", "root-password").await.expect("the password is right");

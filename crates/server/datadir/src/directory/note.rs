@@ -93,7 +93,10 @@ impl PartNames {
         }
         let note = Self::parse(&text).ok_or_else(|| {
             let path = path.display();
-            Error::DataDir(format!("{path} does not say which parts wrote the directory"))
+            Error::DataDir(format!(
+                "{path} does not say which parts wrote the directory: copy it from another member, \
+                 or remove it if this member uses the default --raft-log and --backend"
+            ))
         })?;
         Ok(Some(note))
     }

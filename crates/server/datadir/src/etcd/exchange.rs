@@ -190,6 +190,8 @@ impl<'a> Exchange<'a> {
         let Some(parts) = PartNames::read(new)?.filter(|_| PartNames::is_noted(new)) else {
             return Err(self.lost(&new.display().to_string()));
         };
+        // An earlier member in this directory may have left its mark.
+        home::HighWaterMark::at(&self.member).reset()?;
         let log = log_folder(&parts.log);
         let place = self.wal_dir.map_or_else(|| self.member.join(&log), Path::to_owned);
         move_entries(&new.join(&log), &place, &|_| true)?;

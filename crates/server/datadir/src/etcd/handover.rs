@@ -27,7 +27,7 @@ use crate::target::{create, remove};
 use crate::{Error, PartNames};
 
 /// What etcdd may have in `member`, besides the folders of its parts.
-const OWN_ENTRIES: [&str; 4] = ["lsm", "repair", "reserve", "spool"];
+const OWN_ENTRIES: [&str; 5] = [home::HighWaterMark::FILE, "lsm", "repair", "reserve", "spool"];
 
 /// The handover of one data directory.
 pub(super) struct Handover<'a> {

@@ -133,6 +133,12 @@ impl Import {
         let backend = database.load(chosen, target, tell)?;
         database::set_members(&*backend, &members, position)?;
         v2_store.write(&*backend)?;
+        // A cluster that has not chosen its version yet has 3.0.
+        if let Some(version) =
+            database.version(CLUSTER, CLUSTER_VERSION)?.filter(|it| *it >= release(4))
+        {
+            state::open::seed_origin(&*backend, version)?;
+        }
         let v2 = V2Log::new(&v2_store, members, learners_max);
         let machine = machine::open(&backend, learners_max)?;
         Ok(Self { opened, backend, machine, stored, v2, log })

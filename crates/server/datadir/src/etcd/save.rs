@@ -18,7 +18,7 @@ use crate::target::{Target, parent, remove};
 use crate::{Error, Parts, Progress, machine};
 
 /// A restore replaces all members, so the limit of learners has no effect on the saved data.
-const LEARNERS_MAX: usize = usize::MAX;
+pub(super) const LEARNERS_MAX: usize = usize::MAX;
 
 /// A data directory, and the snapshot file that is to get its data. The fields are the arguments
 /// of `etcdutl snapshot save`.
@@ -39,9 +39,8 @@ pub struct Saved {
     pub revision: i64,
     /// The index of the last entry of the log that was applied.
     pub index: u64,
-    /// The directory of the raft log, if the log lacks the engine's last entry. Then the file has
-    /// only the engine's state. If the member uses a log in another directory, the last writes may
-    /// be missing, so the caller should warn.
+    /// The directory of the raft log, if the log lacks entries that the member has applied. The
+    /// last writes may be missing then, so the caller should warn.
     pub outdated_log: Option<PathBuf>,
 }
 
@@ -57,10 +56,8 @@ impl Save {
     /// [`Error::InUse`] if a server uses the directory. Otherwise it has no data or is damaged, or
     /// the disk fails.
     pub fn run(&self, parts: &Parts, tell: &mut dyn FnMut(Progress)) -> Result<Saved, Error> {
-        let (root, file) = (&self.data_dir, &self.file);
-        if file.file_name().is_none() || file.metadata().is_ok_and(|about| !about.is_file()) {
-            return Err(Error::DataDir(format!("{} is not a regular file", file.display())));
-        }
+        let root = &self.data_dir;
+        self.check_file()?;
         if is_used_by_etcd(root)? {
             let chosen = parts.choose(None, None)?;
             check_keeps(&chosen)?;
@@ -74,21 +71,29 @@ impl Save {
         let stopped = Stopped::find(parts, root, self.wal_dir.as_deref())?;
         let source = stopped.hold()?;
         self.with_scratch(&stopped.root, &source, |target| {
-            let LastState { mut machine, is_engine_ahead, .. } =
+            let LastState { mut machine, is_log_stale, .. } =
                 stopped.last_state(&source, LEARNERS_MAX, target, tell)?;
             machine::compact(&mut machine)?;
-            let outdated_log = is_engine_ahead.then(|| source.log().to_owned());
+            let outdated_log = is_log_stale.then(|| source.log().to_owned());
             Ok(Saved { outdated_log, ..self.write(machine.published(), target, tell)? })
         })
     }
 
+    pub(super) fn check_file(&self) -> Result<(), Error> {
+        let file = &self.file;
+        if file.file_name().is_none() || file.metadata().is_ok_and(|about| !about.is_file()) {
+            return Err(Error::DataDir(format!("{} is not a regular file", file.display())));
+        }
+        Ok(())
+    }
+
     /// Runs a step with a temporary directory beside the file.
-    fn with_scratch(
+    pub(super) fn with_scratch<T>(
         &self,
         root: &Path,
         source: &Source,
-        step: impl FnOnce(&Target) -> Result<Saved, Error>,
-    ) -> Result<Saved, Error> {
+        step: impl FnOnce(&Target) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let folder = parent(&self.file).unwrap_or(&self.file);
         fs::metadata(folder).map_err(|error| refused("stat", folder, &error))?;
         let scratch = self.file.with_added_extension("work");
@@ -101,7 +106,7 @@ impl Save {
         Ok(saved)
     }
 
-    fn write(
+    pub(super) fn write(
         &self,
         published: &Published,
         target: &Target,

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use raftlog::{Fault, Identity, Opened};
+use units::{Entry, Index};
 
 use super::choices::{Choices, PartKind};
 
@@ -39,6 +40,16 @@ pub trait LogPart: Send + Sync {
     ///
     /// When the log cannot be read or is damaged, or when another process uses it.
     fn open(&self, site: &LogSite<'_>) -> Result<Opened, Fault>;
+
+    /// Reads a log that [`open`](Self::open) finds damaged: the consecutive entries from index
+    /// `first` on, as far as they are valid. By default, there are none.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    fn salvage(&self, _site: &LogSite<'_>, _first: Index) -> Result<Vec<Entry>, Fault> {
+        Ok(Vec::new())
+    }
 
     /// Whether the log survives the end of the process.
     fn is_durable(&self) -> bool {
@@ -87,7 +98,7 @@ mod wal {
     use raftlog_wal::files::{Syncs, System};
     use raftlog_wal::{SEGMENT_BYTES, Wal};
 
-    use super::{Fault, Identity, LogPart, LogSite, Opened};
+    use super::{Entry, Fault, Identity, Index, LogPart, LogSite, Opened};
 
     struct WalPart;
 
@@ -109,6 +120,10 @@ mod wal {
 
         fn open(&self, site: &LogSite<'_>) -> Result<Opened, Fault> {
             Wal::open(files(site), site.directory, SEGMENT_BYTES)
+        }
+
+        fn salvage(&self, site: &LogSite<'_>, first: Index) -> Result<Vec<Entry>, Fault> {
+            Wal::salvage(files(site), site.directory, first)
         }
     }
 

@@ -5,16 +5,19 @@
 //! applies again.
 //!
 //! A sync writes several files, however little has changed. A member with a durable log therefore
-//! puts it off while it has applied only a few writes of keys and leases. The only voter does not:
-//! its engine is the only second copy, and the only evidence that its log is stale or cut short.
+//! puts it off while it has applied only a few writes of keys and leases. It raises the high-water
+//! mark instead, so that a start still notices a stale log. The only voter does not put it off,
+//! because its engine is the only second copy of its writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use backend::Fault;
+use home::HighWaterMark;
 use node::{Event, TrimPolicy};
 use state::RoutineWrite;
+use tracing::info;
 use units::{Entry, Index};
 
 use super::Stores;
@@ -31,8 +34,8 @@ pub const SYNC_GAP_MAX: Duration = Duration::from_secs(240);
 /// would make many small files on a busy member, which the engine would merge again and again.
 const GAP_MIN: Duration = Duration::from_secs(1);
 
-/// How soon entries other than routine writes are synced, however long the interval is. They
-/// include a new member's first ones: with an empty engine, a start cannot notice a missing log.
+/// How soon entries other than routine writes are synced, however long the interval is. Routine
+/// writes reach the high-water mark as soon.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// A sync is put off for at most so many intervals, which are [`SYNC_GAP_MAX`] with the usual one.
@@ -43,6 +46,7 @@ const PUT_OFF_BYTES_MAX: u64 = 256 << 10;
 
 /// Syncs the engine regularly, and early if the log could be trimmed by a step afterwards.
 pub(crate) struct EngineSync {
+    pub(crate) high_water_mark: Option<HighWaterMark>,
     pub(crate) latest: Arc<Latest>,
     pub(crate) queues: Arc<Queues>,
     pub(crate) shutdown: Arc<Shutdown>,
@@ -50,6 +54,8 @@ pub(crate) struct EngineSync {
     pub(crate) trim: TrimPolicy,
     /// The applied index that was last reported as durable.
     pub(crate) durable_index: AtomicU64,
+    /// The applied index of the last sync that `--snapshot-count` has caused.
+    pub(crate) snapshot_index: AtomicU64,
     /// The bytes of the entries that were applied since the last sync began.
     pub(crate) unsynced_bytes: AtomicU64,
     /// The index of the newest applied entry that is no [`RoutineWrite`]. Such an entry can change
@@ -76,6 +82,12 @@ impl EngineSync {
             let interval = if self.can_wait() { put_off } else { every };
             if !has_room || waited >= interval || is_due() || self.lacks_notable_entry() {
                 (has_room, waited) = (self.sync(&mut durable)?, Duration::ZERO);
+            }
+            // Applied entries are committed, and synced in this member's log.
+            let applied = self.latest.peek(|state| state.applied.index);
+            let is_covered = has_room && waited.is_zero() || Some(applied) <= durable;
+            if let Some(mark) = self.high_water_mark.as_ref().filter(|_| !is_covered) {
+                raise_mark(mark, applied)?;
             }
         }
         if self.syncs_at_end() {
@@ -125,9 +137,13 @@ impl EngineSync {
     }
 
     fn is_due(&self, applied: Index) -> bool {
-        let entries = applied.0.saturating_sub(self.durable_index.load(Ordering::Relaxed));
-        entries >= self.trim.step_entries
+        self.is_snapshot_due(applied)
             || self.unsynced_bytes.load(Ordering::Relaxed) >= self.trim.step_bytes
+    }
+
+    fn is_snapshot_due(&self, applied: Index) -> bool {
+        let entries = applied.0.saturating_sub(self.snapshot_index.load(Ordering::Relaxed));
+        entries >= self.trim.step_entries
     }
 
     /// Syncs the engine, unless everything that is applied is known to be durable. Returns whether
@@ -142,11 +158,24 @@ impl EngineSync {
                     *durable = Some(index);
                     self.durable_index.store(index.0, Ordering::Relaxed);
                     self.queues.post(Event::Durable { index });
+                    if self.is_snapshot_due(index) {
+                        self.snapshot_index.store(index.0, Ordering::Relaxed);
+                        // The synced engine is the snapshot. Tools wait for etcd's line.
+                        info!("snapshot-index" = index.0, "saved snapshot to disk");
+                    }
                 }
                 Err(Fault::Full { .. }) => return Ok(false),
                 Err(fault) => return Err(fault.into()),
             }
         }
         Ok(true)
+    }
+}
+
+/// Raises the mark if the disk has room. A mark that is too low never refuses a start.
+pub(crate) fn raise_mark(mark: &HighWaterMark, index: Index) -> Result<(), StopReason> {
+    match mark.raise(index.0).map_err(Fault::from) {
+        Ok(()) | Err(Fault::Full { .. }) => Ok(()),
+        Err(fault) => Err(fault.into()),
     }
 }

@@ -44,8 +44,9 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
                 }
             }
             patience.learn(began.elapsed(), self.requests.config.request_timeout);
-            // A member that is still far behind must not win its clients back.
-            if matches!(verdict, Fitness::Behind | Fitness::Full) {
+            // The member serves again, but only a timely probe shows that it has caught up.
+            if matches!(verdict, Fitness::Behind | Fitness::Slow | Fitness::Full) {
+                (self.report)(Fitness::Slow);
                 continue;
             }
             let is_low = !self.requests.free_space.is_ample();
@@ -104,6 +105,7 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
             latest.probe.lock().has_lost_leader = is_learner && !is_led && !patience.covers(waited);
             *verdict = match reports.judge_late(own, &members, waited, election) {
                 Fitness::Behind if free_space.intake() == Intake::Closed => Fitness::Full,
+                Fitness::Behind if patience.covers(waited) => Fitness::Slow,
                 Fitness::CutOff if patience.covers(waited) => Fitness::Fit,
                 fitness => fitness,
             };

@@ -109,6 +109,24 @@ impl WatchStream {
         self.event(Event::Receipt { stream: self.id })
     }
 
+    /// Asks for a [resume point](LazyResponse::is_resume_point).
+    ///
+    /// # Errors
+    ///
+    /// As [`create`](Self::create).
+    pub fn request_resume_point(&self) -> Result<(), Error> {
+        self.event(Event::ResumePoint { stream: self.id })
+    }
+
+    /// Asks for a resume point after each compaction.
+    ///
+    /// # Errors
+    ///
+    /// As [`create`](Self::create).
+    pub fn subscribe_to_resume_points(&self) -> Result<(), Error> {
+        self.event(Event::ResumePointsAfterCompactions { stream: self.id })
+    }
+
     /// The next response, with all its events in memory. Returns `None` when the member has
     /// stopped, or when the events of a large revision were compacted before this call.
     pub async fn next(&mut self) -> Option<Response> {

@@ -49,6 +49,7 @@ macro_rules! wire {
 pub(super) struct Foundation {
     pub(super) config: Arc<Config>,
     pub(super) clock: Clock,
+    pub(super) high_water_mark: Option<home::HighWaterMark>,
     pub(super) ids: Arc<Ids>,
     pub(super) latest: Arc<Latest>,
     pub(super) memory: Memory,
@@ -149,10 +150,11 @@ impl Foundation {
         let pace = Arc::clone(&self.stores.pace);
         let hashes = Arc::new(CompactionHashes::new(pace, shutdown.clone(), runtime.clone()));
         let engine_sync = Arc::new(wire!(EngineSync {
-            self: [latest, queues, stores];
+            self: [high_water_mark, latest, queues, stores];
             shutdown: Arc::clone(&shutdown),
             trim: config.trim,
             durable_index: AtomicU64::new(0),
+            snapshot_index: AtomicU64::new(latest.published().applied.index.0),
             notable_index: AtomicU64::new(0),
             unsynced_bytes: AtomicU64::new(0)
         }));

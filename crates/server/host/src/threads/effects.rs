@@ -171,6 +171,16 @@ impl Environment for Effects {
             Effect::ForeignHistory { leader, committed, seen } => {
                 return Err(StopReason::ForeignHistory { leader, committed, seen });
             }
+            // No key was ever written, so a repair is safe.
+            Effect::RivalLeader { leader }
+                if self.latest.published().snapshot.revision().0 <= 1 =>
+            {
+                return Err(StopReason::Emptied {
+                    own: self.latest.identity.node,
+                    witness: leader,
+                });
+            }
+            Effect::RivalLeader { leader } => return Err(StopReason::RivalLeader { leader }),
             Effect::Outdated { leader, index } => {
                 return Err(StopReason::LostAcknowledgedEntries { leader, index });
             }

@@ -11,7 +11,7 @@ use raftlog::Opened;
 use state::{Machine, Member};
 use tracing::{info, warn};
 use transport::Peer;
-use units::NodeId;
+use units::{Index, NodeId};
 
 use super::refusals;
 use crate::plan::{Begun, Engine, Plan};
@@ -37,7 +37,10 @@ impl Files {
             Effect::OpenEngine => {
                 let state =
                     Machine::open(Arc::clone(&self.engine(plan)?.0), plan.host_config().state);
-                return Ok(Event::EngineOpened(state?.published().applied.index));
+                let synced = plan.data.high_water_mark().read().map_err(datadir::Error::from)?;
+                return Ok(Event::EngineOpened(
+                    state?.published().applied.index.max(Index(synced)),
+                ));
             }
             Effect::Identify => return Ok(Event::Identified(plan.open_log()?.identity)),
             Effect::SetAside(why) => {
@@ -45,7 +48,13 @@ impl Files {
                 let path = plan.data.set_aside(why)?;
                 warn!("path" = %path.display(), "reason" = ?why, "set this member's data aside");
             }
-            Effect::MakeDirectory => plan.data.make(&plan.chosen.stores)?,
+            Effect::MakeDirectory => {
+                plan.data.make(&plan.chosen.stores)?;
+                // An operator may have removed only the log and the engine of a former member.
+                if self.log.is_none() {
+                    plan.data.high_water_mark().reset().map_err(datadir::Error::from)?;
+                }
+            }
             Effect::CreateEngine => drop(self.engine(plan)?),
             Effect::OpenForEtcd(version) => {
                 state::open::seed(&*self.engine(plan)?.0, version).map_err(Error::Engine)?;
@@ -135,6 +144,9 @@ fn inspect(plan: &Plan) -> Result<Directory, Error> {
         }
     }
     let contents = plan.data.inspect(&plan.chosen.stores)?;
+    if let Some((note @ RepairNote::Stale, _)) = contents.note {
+        plan.data.clear_note(note)?;
+    }
     log_lines::starting(plan, &contents);
     Ok(Directory::Own(contents))
 }

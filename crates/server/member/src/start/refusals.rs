@@ -1,26 +1,32 @@
 //! The errors of a member that does not start. Their texts are etcd's, where etcd has one.
 
 use config::{BadConfig, Error, LOSS_REMEDY, OUTDATED_REMEDY};
-use lifecycle::StartRefusal;
+use lifecycle::{Ending, StartRefusal, StopReason};
 use units::NodeId;
 
+use crate::failure::Failure;
 use crate::plan::Plan;
 
 pub(super) fn error(refusal: StartRefusal, plan: &Plan) -> Error {
     let (log, engine) = (plan.data.log.display(), plan.data.engine.display());
+    let salvage = plan.salvage_hint();
     match refusal {
-        StartRefusal::Outdated(why) => Error::DataDir(format!("{why}; {OUTDATED_REMEDY}")),
+        StartRefusal::Forked(why) => Error::DataDir(why),
+        StartRefusal::Outdated(why) => {
+            Error::DataDir(format!("{why}; {OUTDATED_REMEDY}; {salvage}"))
+        }
         StartRefusal::Emptied(id) => {
             Error::DataDir(format!("{}; {OUTDATED_REMEDY}", emptied(id, plan)))
         }
-        StartRefusal::Removed => Error::Ended(lifecycle::Ending::Removed),
+        StartRefusal::Removed => Error::Ended(Ending::Removed),
         StartRefusal::EngineMissing => {
-            Error::DataDir(format!("database file ({engine}) of the backend is missing"))
+            Error::DataDir(format!("database file ({engine}) of the backend is missing; {salvage}"))
         }
         StartRefusal::LogMissing(applied) => Error::DataDir(format!(
-            "the raft log in {log} is missing, while {engine} holds data up to index {applied}: \
-             restore it, or set --wal-dir to its directory; if it is lost, remove this member from \
-             the cluster and add it again with an empty data directory"
+            "the raft log in {log} is missing, although this member has stored data up to index \
+             {applied}: restore it, or set --wal-dir to its directory; if it is lost and other \
+             members have the data, remove this member from the cluster and add it again with an \
+             empty data directory; {salvage}"
         )),
         StartRefusal::OtherIdentity => Error::DataDir(format!(
             "the raft log in {log} belongs to another member or cluster: start this member with \
@@ -51,6 +57,26 @@ pub(super) fn error(refusal: StartRefusal, plan: &Plan) -> Error {
             })
         }
     }
+}
+
+/// The error of a failed member. If its data is damaged, the error says how to save the rest.
+pub(super) fn of_failure(failure: Failure, plan: &Plan) -> Error {
+    let is_stale = matches!(failure, Failure::Stopped(StopReason::StaleLog { .. }));
+    let mut error = failure.into_error();
+    let text = match &mut error {
+        Error::Engine(
+            backend::Fault::Corrupt { what, .. } | backend::Fault::Foreign { what, .. },
+        )
+        | Error::Ended(Ending::Engine(backend::Fault::Corrupt { what, .. }))
+        | Error::Raftlog(
+            raftlog::Fault::Corrupt { what, .. } | raftlog::Fault::Foreign { what, .. },
+        )
+        | Error::Ended(Ending::Log(raftlog::Fault::Corrupt { what, .. })) => what,
+        Error::Ended(Ending::Unfit(what)) if is_stale => what,
+        _ => return error,
+    };
+    *text = format!("{text}; {}", plan.salvage_hint());
+    error
 }
 
 /// What is known about a member that has run before, and has no log.

@@ -58,7 +58,9 @@ async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result
     drop(transport);
     serving.end().await;
     let engine = plan.data.engine.display();
-    copy.map_err(|why| Error::DataDir(format!("cannot repair {engine}: {why}")))
+    copy.map_err(|why| {
+        Error::DataDir(format!("cannot repair {engine}: {why}; {}", plan.salvage_hint()))
+    })
 }
 
 /// Fails if a member in the flags belongs to an open cluster. This member cannot read that in its

@@ -78,13 +78,11 @@ async fn an_engine_whose_log_is_gone_is_not_started_with_a_new_one() {
     stop(member).await;
 
     let forgetful = seat.alone(&[]);
-    let engine = forgetful.data_dir.join("member/lsm");
     let log = forgetful.data_dir.join("member/wal");
     let refused = Member::start(forgetful).await.err().expect("its log is not there");
     let expected = format!(
-        "the raft log in {} is missing, while {} holds data up to index ",
-        log.display(),
-        engine.display()
+        "the raft log in {} is missing, although this member has stored data up to index ",
+        log.display()
     );
     assert!(refused.to_string().starts_with(&expected), "{refused}");
     assert!(!refused.to_string().contains("  "), "{refused}");

@@ -134,7 +134,7 @@ async fn parts_in_memory_lose_their_data_and_refuse_that_of_other_parts() {
         put(&seat, "a", "1").await;
         stop(member).await;
         let error = refused(seat.alone(&[flag])).await;
-        assert!(error.ends_with(why), "{error}");
+        assert!(error.contains(why), "{error}");
     }
 }
 

@@ -1,0 +1,174 @@
+//! Writes a snapshot file from what is intact in a damaged data directory.
+//!
+//! The state is that of the engine, plus the log's valid entries that follow it. If the engine is
+//! missing or damaged, the log is enough as long as it has never been trimmed.
+
+use std::path::{Path, PathBuf};
+
+use consensus::Start;
+use state::Machine;
+use units::{Entry, Index, Time};
+
+use super::is_used_by_etcd;
+use super::save::{LEARNERS_MAX, Save};
+use crate::convert::{Stopped, site};
+use crate::log::each_chunk;
+use crate::progress::Tell;
+use crate::source::Source;
+use crate::target::Target;
+use crate::{Error, Parts, Progress, machine};
+
+/// The state that a salvaged snapshot file has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Salvaged {
+    /// The newest revision.
+    pub revision: i64,
+    /// The index of the last entry that was applied.
+    pub index: u64,
+    /// How many of the entries came from the log, and not from the engine.
+    pub replayed: u64,
+    /// The index of an entry that the member is known to have committed.
+    pub committed: u64,
+    /// Why the engine was not used.
+    pub engine_damage: Option<String>,
+    /// Why later entries may be missing.
+    pub log_damage: Option<String>,
+}
+
+/// A copy of a damaged data directory.
+struct DamagedCopy<'a> {
+    save: &'a Save,
+    original: &'a Stopped,
+    target: &'a Target,
+    log: PathBuf,
+    engine: PathBuf,
+}
+
+impl Save {
+    /// Like [`run`](Self::run), but accepts a missing or damaged log or engine.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InUse`] if a server uses the directory. Otherwise it has no intact state, or the
+    /// disk fails.
+    pub fn salvage(
+        &self,
+        parts: &Parts,
+        tell: &mut dyn FnMut(Progress),
+    ) -> Result<Salvaged, Error> {
+        self.check_file()?;
+        if is_used_by_etcd(&self.data_dir)? {
+            return Err(Error::DataDir(format!(
+                "{} was written by etcd: use etcdutl snapshot save, or if its log is damaged, \
+                 restore member/snap/db with etcdutl snapshot restore --skip-hash-check",
+                self.data_dir.display()
+            )));
+        }
+        let original = &Stopped::find(parts, &self.data_dir, self.wal_dir.as_deref())?;
+        let source = Source::hold([original.log.clone(), original.engine.clone()])?;
+        self.with_scratch(&original.root, &source, |target| {
+            let copies = ["log", "engine"].map(|name| target.scratch.join(name));
+            source.copy(&copies, tell)?;
+            let [log, engine] = copies;
+            DamagedCopy { save: self, original, target, log, engine }.salvage(tell)
+        })
+    }
+}
+
+impl DamagedCopy<'_> {
+    fn salvage(&self, tell: Tell<'_>) -> Result<Salvaged, Error> {
+        let damage = if self.original.chosen.engine.is_there(&self.engine) {
+            match self.salvage_with(&self.engine, None, tell) {
+                Err(Error::Engine(
+                    fault @ (backend::Fault::Corrupt { .. } | backend::Fault::Foreign { .. }),
+                )) => self.describe(&fault),
+                salvaged => return salvaged,
+            }
+        } else {
+            format!("the engine in {} is missing", self.original.engine.display())
+        };
+        self.salvage_with(&self.target.scratch.join("empty"), Some(damage), tell)
+    }
+
+    fn salvage_with(
+        &self,
+        engine: &Path,
+        engine_damage: Option<String>,
+        tell: Tell<'_>,
+    ) -> Result<Salvaged, Error> {
+        let backend = self.original.chosen.engine.open_for_tools(engine)?;
+        let mut machine = machine::open(&backend, LEARNERS_MAX)?;
+        let stored = machine.published().applied.index.0;
+        let log_damage = self.replay(&mut machine)?;
+        if machine.published().applied.index == Index(0) {
+            let engine = engine_damage.unwrap_or_else(|| "the engine is empty".to_owned());
+            let log = log_damage.unwrap_or_else(|| "the raft log is empty".to_owned());
+            return Err(Error::DataDir(format!(
+                "nothing can be salvaged: {engine}; {log}; use another member's data or a backup"
+            )));
+        }
+        machine::compact(&mut machine)?;
+        let saved = self.save.write(machine.published(), self.target, tell)?;
+        Ok(Salvaged {
+            revision: saved.revision,
+            index: saved.index,
+            replayed: saved.index - stored,
+            committed: self.original.high_water_mark()?.0.max(stored),
+            engine_damage,
+            log_damage,
+        })
+    }
+
+    /// Applies the entries that follow the machine's state. Returns what is wrong with the log.
+    fn replay(&self, machine: &mut Machine) -> Result<Option<String>, Error> {
+        let (part, site) = (&self.original.chosen.log, site(&self.log));
+        let (marker, shown) = (machine::marker(machine.published()), self.original.log.display());
+        let applied = marker.position;
+        if self.original.chosen.names.is_of_journal() {
+            return Ok(Some("this member's newest entries are only in its journal".to_owned()));
+        }
+        if !part.is_there(&site)? {
+            return Ok(Some(format!(
+                "the raft log in {shown} is missing; if it is elsewhere, set --wal-dir"
+            )));
+        }
+        let mut apply =
+            |entries: Vec<Entry>| Ok(machine.apply(Time::default(), &entries).map(drop)?);
+        match part.open(&site) {
+            Ok(opened) if Start::of(&opened, &marker).is_ok() => {
+                each_chunk(&opened, applied.index, &mut apply)?;
+                self.original.check_log_owner(opened.identity, machine)?;
+                Ok(opened.repaired.map(|_| {
+                    format!("the last write to the raft log in {shown} is incomplete or damaged")
+                }))
+            }
+            Ok(_) => Ok(Some(format!(
+                "the raft log in {shown} does not continue from index {}",
+                applied.index
+            ))),
+            Err(fault @ (raftlog::Fault::Corrupt { .. } | raftlog::Fault::Foreign { .. })) => {
+                let mut entries = part.salvage(&site, applied.index)?.into_iter().peekable();
+                // With another term at the engine's index, the rest belongs to a replaced log.
+                entries.next_if(|entry| (entry.index, entry.term) == (applied.index, applied.term));
+                let next = applied.index.next();
+                if entries
+                    .peek()
+                    .is_some_and(|entry| entry.index == next && entry.term >= applied.term)
+                {
+                    entries.try_for_each(|entry| apply(vec![entry]))?;
+                }
+                Ok(Some(self.describe(&fault)))
+            }
+            Err(fault) => Err(fault.into()),
+        }
+    }
+
+    /// The text of a fault, with the original paths instead of the copy's.
+    fn describe(&self, fault: &impl ToString) -> String {
+        let paths = [(&self.log, &self.original.log), (&self.engine, &self.original.engine)];
+        paths.into_iter().fold(fault.to_string(), |text, (copy, original)| {
+            text.replace(&*copy.to_string_lossy(), &original.to_string_lossy())
+        })
+    }
+}

@@ -1,0 +1,92 @@
+//! The file that shows whether a raft log is stale or missing.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::directories::sync_names;
+use crate::fault::Fault;
+use crate::watermark::Watermark;
+
+/// The index of a committed entry that the member's raft log has synced. The file is next to the
+/// engine, so it survives when only the log's disk is lost or rolled back.
+#[derive(Clone, Debug)]
+pub struct HighWaterMark {
+    directory: PathBuf,
+}
+
+impl HighWaterMark {
+    /// The name of the file.
+    pub const FILE: &str = "high-water-mark";
+
+    /// The mark in a member's directory. It need not exist.
+    #[must_use]
+    pub fn at(directory: &Path) -> Self {
+        Self { directory: directory.into() }
+    }
+
+    /// The index, or 0 if the file is missing or was torn when it was created.
+    ///
+    /// # Errors
+    ///
+    /// [`Fault::Io`].
+    pub fn read(&self) -> Result<u64, Fault> {
+        match Watermark::read(&self.path()) {
+            Err(Fault::Corrupt { .. }) => Ok(0),
+            read => read,
+        }
+    }
+
+    /// Durably raises the mark to this index. A lower index changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`Fault::Full`], [`Fault::Io`].
+    pub fn raise(&self, index: u64) -> Result<(), Fault> {
+        match Watermark::open(&self.path()) {
+            Err(Fault::Corrupt { .. }) => {
+                self.reset()?;
+                Watermark::create(&self.path(), index)?;
+                self.sync_directory()
+            }
+            opened => opened?.raise(index),
+        }
+    }
+
+    /// Durably removes the mark, because the log was replaced on purpose.
+    ///
+    /// # Errors
+    ///
+    /// [`Fault::Io`].
+    pub fn reset(&self) -> Result<(), Fault> {
+        match fs::remove_file(self.path()) {
+            Ok(()) => self.sync_directory(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(Fault::io("removing", &self.path(), &error)),
+        }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.directory.join(Self::FILE)
+    }
+
+    fn sync_directory(&self) -> Result<(), Fault> {
+        sync_names(&self.directory).map_err(|error| Fault::io("syncing", &self.directory, &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mark_only_rises_and_a_missing_or_torn_one_is_accepted() {
+        let directory = tempfile::tempdir().unwrap();
+        let mark = HighWaterMark::at(directory.path());
+        let raised = |index| mark.raise(index).and_then(|()| mark.read()).unwrap();
+        assert_eq!([mark.read().unwrap(), raised(0), raised(7), raised(3)], [0, 0, 7, 7]);
+        fs::write(mark.path(), [1; 10]).unwrap();
+        assert_eq!([mark.read().unwrap(), raised(3)], [0, 3]);
+        mark.reset().unwrap();
+        assert_eq!(mark.read().unwrap(), 0);
+    }
+}
