@@ -54,3 +54,17 @@ pub(crate) fn is_from(status: &StatusResponse, cluster_id: u64, member_id: u64) 
 pub(crate) fn out_of_service(errors: &[String]) -> Option<&String> {
     errors.iter().find(|error| error.starts_with(proto::OUT_OF_SERVICE))
 }
+
+/// What to do about a member that cannot dial a peer.
+pub(crate) const ONE_WAY_REMEDY: &str = "snapshots, repairs and forwarded keep-alives need both \
+    directions, so check the peer URLs, the firewall and the peer certificates";
+
+/// Whether a member cannot dial a running peer. `metric` takes the name of one of the member's
+/// metrics and the label with the peer's ID, and returns the value.
+pub(crate) fn cannot_dial(metric: impl Fn(&str, &str) -> Option<f64>) -> bool {
+    /// etcd's two probers each record a round trip of 0 every 5 s, until they first reach the peer.
+    const FAILED_PROBES_MIN: f64 = 4.0;
+    let probes = |part| metric(&format!("etcd_network_peer_round_trip_time_seconds_{part}"), "To");
+    metric("etcdd_network_inbound_only_peers", "Remote") > Some(0.0)
+        || probes("count") >= Some(FAILED_PROBES_MIN) && probes("sum") == Some(0.0)
+}

@@ -26,6 +26,8 @@ pub(super) struct Evidence {
     pub(super) drained: Result<Vec<u64>, String>,
     /// The largest first.
     pub(super) prefixes: Result<Vec<PrefixSize>, String>,
+    /// The bytes of all current keys and values, without their history.
+    pub(super) live_bytes: Option<u64>,
     /// The requests a second of each client, the busiest first. An empty name stands for the rest.
     pub(super) clients: Result<Vec<(String, f64)>, String>,
     pub(super) certificates: Vec<Certificates>,

@@ -98,7 +98,8 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         open_for,
         waiting,
         drained,
-        prefixes,
+        live_bytes: prefixes.as_ref().ok().map(|(_, total)| *total),
+        prefixes: prefixes.map(|(sizes, _)| sizes),
         clients,
         certificates,
     };

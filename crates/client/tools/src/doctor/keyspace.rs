@@ -27,12 +27,13 @@ const SAMPLE_KEYS: i64 = 16;
 const REPORT_MIN: Duration = Duration::from_millis(100);
 const REPORT_MAX: Duration = Duration::from_hours(1);
 
-/// The prefixes of the first two levels, the largest first.
-pub(super) async fn prefixes(client: &Client, within: Duration) -> Result<Vec<PrefixSize>, String> {
+/// The prefixes of the first two levels, the largest first, and the bytes of all keys and values.
+pub(super) async fn prefixes(
+    client: &Client,
+    within: Duration,
+) -> Result<(Vec<PrefixSize>, u64), String> {
     let late = |_| Err("the keys cannot be measured within the timeout".to_owned());
-    let mut sizes = timeout(within, measure(client)).await.unwrap_or_else(late)?;
-    sizes.sort_by_key(|size| Reverse(size.bytes));
-    Ok(sizes)
+    timeout(within, measure(client)).await.unwrap_or_else(late)
 }
 
 /// The requests a second of each client during one interval, summed over the members that are up.
@@ -47,7 +48,7 @@ pub(super) async fn clients(
     timeout(within, count(survey, interval)).await.unwrap_or_else(late)
 }
 
-async fn measure(client: &Client) -> Result<Vec<PrefixSize>, String> {
+async fn measure(client: &Client) -> Result<(Vec<PrefixSize>, u64), String> {
     let failed = |error: ReadError| error.to_string();
     let view = View::open(client.clone(), "the cluster".to_owned(), &Bytes::new(), 0).await;
     let options = UsageOptions { depth: 2, limit: ENTRIES_MAX, ..UsageOptions::default() };
@@ -56,7 +57,10 @@ async fn measure(client: &Client) -> Result<Vec<PrefixSize>, String> {
     for entry in chosen(&root) {
         sizes.push(size(client, entry).await?);
     }
-    Ok(sizes)
+    sizes.sort_by_key(|size| Reverse(size.bytes));
+    // Both are estimates in etcd, and the prefixes leave out keys without a separator.
+    let total = size(client, &root).await?.bytes.max(sizes.iter().map(|size| size.bytes).sum());
+    Ok((sizes, total))
 }
 
 /// The prefixes of the first level. One whose keys are mostly in further prefixes is replaced by

@@ -156,6 +156,8 @@ checks! {
     UpgradeUnfinished "upgrade-unfinished",
     /// An operator has moved the clients and the leadership away from a member.
     MemberDrained "member-drained",
+    /// A member runs, but some of its peers cannot dial it.
+    OneWayLink "one-way-link",
 }
 
 impl Report {

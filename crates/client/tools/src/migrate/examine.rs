@@ -67,7 +67,17 @@ async fn examine(member: &Surveyed, options: &MigrateOptions) -> MemberFacts {
             v2_keys(page::get(&contact.endpoint, "/v2/keys?recursive=true", tls, within).await)
         }
     };
+    let metrics = match &member.contact {
+        Some(contact) => {
+            let (tls, within) = (options.tls.as_ref(), options.page_timeout);
+            page::get(&contact.endpoint, "/metrics", tls, within).await.and_then(|(code, text)| {
+                if code.is_success() { Ok(text) } else { Err(format!("/metrics answers {code}")) }
+            })
+        }
+        None => Ok(String::new()),
+    };
     MemberFacts {
+        metrics,
         listed: member.listed.clone(),
         program: member.program.clone(),
         status: member.contact.as_ref().map(|contact| contact.status.clone()),

@@ -10,6 +10,7 @@ use proto::{ApplyRule, V2_DEPTH_MAX};
 use urls::{Url, Urls};
 
 use super::survey::{Program, called};
+use crate::survey::{ONE_WAY_REMEDY, cannot_dial};
 
 #[cfg(test)]
 mod tests;
@@ -96,6 +97,8 @@ pub(super) struct MemberFacts {
     /// `None` if the member does not answer.
     pub(super) status: Option<StatusResponse>,
     pub(super) v2: V2Keys,
+    /// The text of `/metrics`; empty if the member does not answer.
+    pub(super) metrics: Result<String, String>,
 }
 
 /// What a member tells about keys of the v2 API.
@@ -131,7 +134,12 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     };
     let differences = facts.differences.iter().cloned().map(problem);
     let found = topics.into_iter().flat_map(or_ok).chain(differences);
-    found.chain(passwords(facts)).chain([space(facts)]).collect()
+    found
+        .chain(one_way_links(members))
+        .chain(status_needs_login(facts))
+        .chain(passwords(facts))
+        .chain([space(facts)])
+        .collect()
 }
 
 fn health(members: &[MemberFacts]) -> Vec<Finding> {
@@ -235,6 +243,47 @@ fn rules(facts: &Facts) -> Vec<Finding> {
         }
     }
     found
+}
+
+fn one_way_links(members: &[MemberFacts]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for member in members.iter().filter(|_| members.len() > 1) {
+        let called = member.called();
+        let page = member.metrics.as_deref().unwrap_or_else(|why| {
+            found.push(warning(format!(
+                "cannot find out whether {called} can dial its peers: {why}"
+            )));
+            ""
+        });
+        for peer in members.iter().filter(|peer| peer.status.is_some()) {
+            let metric = |name: &str, label: &str| {
+                let label = format!("{label}=\"{:x}\"", peer.listed.id);
+                let line =
+                    page.lines().find(|line| line.starts_with(name) && line.contains(&label));
+                line?.rsplit(' ').next()?.parse().ok()
+            };
+            if cannot_dial(metric) {
+                let peer = peer.called();
+                found.push(problem(format!(
+                    "the link is one-way, because {called} cannot dial {peer}: {ONE_WAY_REMEDY}"
+                )));
+            }
+        }
+    }
+    found
+}
+
+fn status_needs_login(facts: &Facts) -> Option<Finding> {
+    let oldest = facts.members.iter().filter_map(|member| member.program.release()).min()?;
+    // Authentication must be disabled to migrate from 3.4, but its users show that it will return.
+    let has_auth = facts.has_auth == Ok(true) || facts.has_users_of_3_4 == Ok(true);
+    (has_auth && oldest < [3, 6, 0]).then(|| {
+        warning(
+            "with authentication, etcdd and etcd 3.7 require a login for `Status`, unlike earlier \
+             releases of 3.4 and 3.5: check for clients that call it first, such as RabbitMQ 4.2"
+                .to_owned(),
+        )
+    })
 }
 
 fn passwords(facts: &Facts) -> Option<Finding> {

@@ -6,6 +6,7 @@ use crate::doctor::evidence::Evidence;
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::doctor::survey::{Member, MemberState, Quorum, Survey};
+use crate::survey::{ONE_WAY_REMEDY, cannot_dial};
 
 const ADD: &str = "etcdctl member add NAME --learner --peer-urls=URL";
 const AUTOPILOT: &str = "etcdctl autopilot status";
@@ -36,6 +37,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
             MemberState::Up => {
                 let found = out_of_service(member).or_else(|| isolated(evidence, member));
                 report.findings.extend(found.or_else(|| behind(evidence, member, thresholds)));
+                report.findings.extend(one_way_links(evidence, member));
             }
         }
         if let Some(why) = &member.counters_problem {
@@ -180,7 +182,7 @@ fn drained(member: &Member) -> Finding {
     let advice = "restart it as planned, or let it serve again";
     Finding::new(Check::MemberDrained, Severity::Info, format!("{} is drained", member.label()))
         .of([member])
-        .because(["it sends clients to other members, and hands the leadership over".to_owned()])
+        .because(["it reports not ready, asks clients to reconnect, and does not lead".to_owned()])
         .mend(advice, format!("etcdctl member drain --undo {}", member.id))
 }
 
@@ -190,6 +192,27 @@ fn out_of_service(member: &Member) -> Option<Finding> {
     let advice = "keep it running, because it votes; when all other voters are up, replace it as \
                   its status says";
     Some(finding.because([member.out_of_service()?.clone()]).mend(advice, "etcdctl migrate status"))
+}
+
+/// Both surveys must agree, because one direction of a link connects before the other.
+fn one_way_links(evidence: &Evidence, member: &Member) -> Option<Finding> {
+    let id = member.id.to_string();
+    let fails = |peer: &Member| {
+        let metric = |name: &str, label: &str| peer.metrics.as_ref()?.labeled(name, label, &id);
+        cannot_dial(metric)
+    };
+    let peers = evidence.now.members.iter();
+    let peers =
+        peers.filter(|peer| fails(peer) && evidence.before.member(peer.id).is_some_and(fails));
+    let urls = member.peer_urls.join(",");
+    let lines: Vec<_> = peers.map(|peer| format!("{} cannot dial {urls}", peer.label())).collect();
+    let summary = format!("{} has a one-way peer link", member.label());
+    let finding = Finding::new(Check::OneWayLink, Severity::Warning, summary).of([member]);
+    let advice = format!(
+        "{ONE_WAY_REMEDY}; only if its peer URLs are not {urls}, run `etcdctl member update {id} \
+         --peer-urls=URL`"
+    );
+    (!lines.is_empty()).then(|| finding.because(lines).mend(advice, "etcdctl member list -w table"))
 }
 
 /// Both surveys must agree, because a member has no leader during each election.

@@ -35,7 +35,7 @@ struct Reserve<'a> {
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
     let now = &evidence.now;
     let alarms: BTreeSet<&Alarm> = now.up().flat_map(|(_, status)| &status.alarms).collect();
-    report.findings.extend(alarms.into_iter().filter_map(|one| alarm(now, one)));
+    report.findings.extend(alarms.into_iter().filter_map(|one| alarm(evidence, one)));
     let quotas = now.up().filter_map(|(member, _)| quota(evidence, member, thresholds));
     let finding = Finding::new(Check::QuotaFilling, Severity::Warning, "the quota is running out");
     let compaction = compact(now, sparing_revision(now));
@@ -72,20 +72,40 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     }
 }
 
-fn alarm(now: &Survey, alarm: &Alarm) -> Option<Finding> {
-    let (id, member) = (alarm.member, now.member(alarm.member));
-    let no_space = format!(
+/// The advice and the command for the NOSPACE alarm.
+fn no_space_remedy(evidence: &Evidence) -> (String, String) {
+    let now = &evidence.now;
+    let compaction = format!("{} && {DISARM}", compact(now, newest_revision(now)));
+    let is_filled_by_history = now.up().any(|(member, status)| {
+        let half = status.quota_bytes.unwrap_or_default() / 2;
+        evidence.live_bytes.is_some_and(|live| live < half && half < counted_bytes(member, status))
+    });
+    if is_filled_by_history {
+        let advice = format!(
+            "history fills the quota, so discard it for good; to keep it, restart one member at a \
+             time as `{}`, and run `{DISARM}`",
+            raise_quota(now)
+        );
+        return (advice, compaction);
+    }
+    let advice = format!(
         "raise the quota, one member at a time, or enlarge a full disk, and run `{DISARM}`; or \
          delete unused keys, which `etcdctl du` finds, and run doctor again; or free the space of \
-         all history for good with `{} && {DISARM}`",
-        compact(now, newest_revision(now))
+         all history for good with `{compaction}`"
     );
+    (advice, raise_quota(now))
+}
+
+fn alarm(evidence: &Evidence, alarm: &Alarm) -> Option<Finding> {
+    let now = &evidence.now;
+    let (id, member) = (alarm.member, now.member(alarm.member));
+    let (no_space, make_space) = no_space_remedy(evidence);
     let (check, effect, advice, command) = match alarm.kind.as_str() {
         "NOSPACE" => (
             Check::AlarmNospace,
             "the cluster accepts only reads and deletions",
             no_space.as_str(),
-            raise_quota(now),
+            make_space,
         ),
         "CORRUPT" if now.has_journal => (
             Check::AlarmCorrupt,

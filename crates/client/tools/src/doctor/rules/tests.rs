@@ -59,6 +59,7 @@ fn cluster(change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
         waiting: Ok(Vec::new()),
         drained: Ok(Vec::new()),
         prefixes: Ok(Vec::new()),
+        live_bytes: None,
         clients: Ok(Vec::new()),
         certificates: Vec::new(),
     }

@@ -14,6 +14,7 @@ fn cluster(version: &str) -> Facts {
         program: Program::Etcd(version.to_owned()),
         status: Some(StatusResponse { db_size: 1_000, ..StatusResponse::default() }),
         v2: V2Keys::Impossible,
+        metrics: Ok(String::new()),
     };
     Facts {
         members: (1..=3).map(member).collect(),
