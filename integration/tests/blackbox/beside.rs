@@ -283,6 +283,30 @@ fn a_cluster_is_reopened_for_the_version_from_which_it_came() {
 }
 
 #[test]
+fn a_converted_single_member_is_reopened_for_its_former_version() {
+    let mut cluster = Cluster::start_genuine("3.6", 1, &[]);
+    cluster.members[0].restart_as(Server::under_test());
+    let etcdctl = cluster.own_etcdctl();
+    let answer = eventually(PATIENCE, "reopen", || etcdctl.attempt(&["migrate", "reopen"]));
+    assert_eq!(answer, "the cluster is open for etcd 3.6\n");
+}
+
+#[test]
+fn the_check_warns_that_status_will_need_a_login() {
+    let cluster = Cluster::start_genuine("3.5.1", 1, &["--bcrypt-cost=4"]);
+    let mut etcdctl = cluster.own_etcdctl();
+    let warns = |etcdctl: &Etcdctl| {
+        let report = etcdctl.output(&["migrate", "check"], "").stdout;
+        String::from_utf8_lossy(&report).contains("require a login for `Status`")
+    };
+    assert!(!warns(&etcdctl));
+    etcdctl.run(&["user", "add", "root:root"]);
+    etcdctl.run(&["auth", "enable"]);
+    etcdctl.flags.push("--user=root:root".to_owned());
+    assert!(warns(&etcdctl));
+}
+
+#[test]
 fn the_check_foresees_the_refusal_of_data() {
     let cluster = Cluster::start_genuine("3.6", 1, &[]);
     let etcdctl = first(&cluster);

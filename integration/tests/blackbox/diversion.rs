@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use futures_util::stream;
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Member, PATIENCE, Relay, Server, eventually,
+    Cluster, Consistency, Etcdctl, Joining, Member, PATIENCE, Process, Relay, Server, eventually,
 };
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -54,6 +54,111 @@ fn check_calls(etcdctl: &Etcdctl, prefix: &str) {
     }
 }
 
+fn wait_for_second_renewal(holder: &Process) {
+    eventually(PATIENCE, "a renewal at another member", || {
+        let renewals = holder.lines().iter().filter(|line| line.contains("keepalived")).count();
+        if renewals > 1 { Ok(()) } else { Err(holder.tail(3)) }
+    });
+}
+
+/// Watches the key `before`, and compacts the history after its only event.
+fn watch_quiet_key(cluster: &Cluster, clients: &[Etcdctl]) -> Vec<Process> {
+    let watchers =
+        Vec::from_iter(clients.iter().map(|it| it.spawn(&["watch", "before", "--rev=1"])));
+    for watcher in &watchers {
+        watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    }
+    compact_other_keys(cluster);
+    watchers
+}
+
+fn compact_other_keys(cluster: &Cluster) {
+    (0..3).for_each(|_| put(&cluster.members[0], "other"));
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    let revision = etcdctl.json(&["get", "other"])["header"]["revision"].to_string();
+    etcdctl.run(&["compact", "--physical", &revision]);
+}
+
+/// Checks that the watchers get a new value, and have seen no progress notification.
+fn check_watchers(writer: &Member, watchers: &[Process], value: &str) {
+    eventually(PATIENCE, "a put", || writer.client().put("before", value));
+    for watcher in watchers {
+        watcher.wait_for_line(value, PATIENCE).expect("the watcher continues");
+        assert!(!watcher.tail(usize::MAX).contains("progress"), "{}", watcher.tail(9));
+    }
+}
+
+#[test]
+fn a_stalled_member_keeps_the_streams_of_a_go_client() {
+    let (cluster, stall) = cluster_with("FAULT_STALL_BY", &["--bcrypt-cost=4"]);
+    let mut etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).patient();
+    let watchers = watch_quiet_key(&cluster, std::slice::from_ref(&etcdctl));
+    gateway::log_in(&cluster.endpoints()[0]);
+    etcdctl.flags.push("--user=root:r".to_owned());
+    let granted = etcdctl.run(&["lease", "grant", "9"]);
+    let holder = etcdctl.spawn(&["lease", "keep-alive", granted.split(' ').nth(1).expect("an ID")]);
+    holder.wait_for_line("keepalived", PATIENCE).expect("the lease is renewed");
+    fs::write(&stall, "").expect("the folder is writable");
+    let at_leader = etcdctl.to(&cluster.endpoints()[1..2]);
+    at_leader.run(&["put", "during", "1"]);
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    for _ in 0..2 {
+        let lines = holder.lines_from(holder.lines().len(), PATIENCE);
+        assert!(lines[0].contains("keepalived"), "{lines:?}");
+    }
+    fs::remove_file(&stall).expect("the file exists");
+    at_leader.run(&["auth", "disable"]);
+    check_watchers(&cluster.members[1], &watchers, "afterwards");
+}
+
+#[test]
+fn a_streamed_range_waits_for_a_partition_to_end() {
+    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
+    fs::write(&cut, "").expect("the folder is writable");
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).patient();
+    let error = etcdctl.attempt(&["get", "--stream", "before"]).expect_err("there is no quorum");
+    assert!(error.contains("etcdserver: request timed out"), "{error}");
+}
+
+#[test]
+fn a_drained_member_refuses_nothing() {
+    let mut cluster = Cluster::start(3);
+    put(&cluster.members[0], "before");
+    let clients = [cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]), cluster.own_etcdctl()];
+    let watchers = watch_quiet_key(&cluster, &clients);
+    let drain = ["member", "drain", &cluster.members[0].name];
+    eventually(PATIENCE, "the drain", || clients[1].attempt(&drain));
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    assert_ne!(cluster.leader(), 0);
+    for (client, prefix) in clients.iter().zip(["go", "own"]) {
+        check_calls(client, prefix);
+        assert!(client.run(&["get", "--stream", "before"]).contains("before"));
+    }
+    check_watchers(&cluster.members[0], &watchers, "afterwards");
+    let page = |path| cluster.members[0].client().page(path).expect("it answers");
+    assert_eq!(page("readyz").0, 503);
+    assert!(page("metrics").1.contains("\netcdd_diverted_total 0\n"));
+}
+
+#[test]
+fn our_client_and_proxy_resume_quiet_watchers_after_a_compaction() {
+    let (mut cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
+    let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints(), &[]);
+    let behind_proxy = cluster.etcdctl("3.7").to(std::slice::from_ref(&proxy.url));
+    let watchers = watch_quiet_key(&cluster, &[cluster.own_etcdctl(), behind_proxy]);
+    fs::write(&cut, "").expect("the folder is writable");
+    check_watchers(&cluster.members[1], &watchers, "after the partition");
+    fs::remove_file(&cut).expect("the file exists");
+    for position in [1, 2] {
+        compact_other_keys(&cluster);
+        cluster.make_leader(0);
+        cluster.check_same_data();
+        cluster.members[position].restart();
+        check_watchers(&cluster.members[0], &watchers, &format!("after kill {position}"));
+    }
+}
+
 #[test]
 fn clients_leave_a_member_that_is_cut_off() {
     let (mut cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
@@ -77,13 +182,13 @@ fn clients_leave_a_member_that_is_cut_off() {
 }
 
 #[test]
-fn watchers_leave_a_member_whose_disk_stalls() {
+fn watchers_that_have_opted_in_leave_a_member_whose_disk_stalls() {
     let (cluster, stall) = cluster_with("FAULT_STALL_BY", &[]);
     let (server, endpoints) = (Server::under_test(), cluster.endpoints());
     // Each of these begins at its first endpoint.
-    let relays = [Relay::proxy(server, &endpoints, &[]), Relay::gateway(server, &endpoints, &[])];
-    let behind = |relay: &Relay| cluster.etcdctl("3.7").to(std::slice::from_ref(&relay.url));
-    let clients = [cluster.own_etcdctl(), behind(&relays[0]), behind(&relays[1])];
+    let proxy = Relay::proxy(server, &endpoints, &[]);
+    let clients =
+        [cluster.own_etcdctl(), cluster.etcdctl("3.7").to(std::slice::from_ref(&proxy.url))];
     let watchers = clients.map(|one| one.spawn(&["watch", "--prefix", "", "--rev=1"]));
     for watcher in &watchers {
         watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
@@ -148,23 +253,32 @@ fn a_client_with_one_endpoint_waits_as_with_etcd() {
 }
 
 #[test]
-fn a_client_behind_the_gateway_that_requires_a_leader_finds_one() {
-    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--bcrypt-cost=4"]);
-    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]);
-    etcdctl.run(&["user", "add", "root:secret"]);
-    etcdctl.run(&["auth", "enable"]);
-    let granted = etcdctl.run(&["--user=root:secret", "lease", "grant", "30"]);
-    let lease = granted.split(' ').nth(1).expect("a lease has an id");
+fn a_reader_behind_the_gateway_leaves_a_stalled_member() {
+    let (cluster, stall) = cluster_with("FAULT_STALL_BY", &[]);
     let gateway = Relay::gateway(Server::under_test(), &cluster.endpoints(), &[]);
-    // Go's client logs in before it resumes this stream, and requires a leader for that too.
-    let behind = etcdctl.to(std::slice::from_ref(&gateway.url));
-    let holder = behind.spawn(&["--user=root:secret", "lease", "keep-alive", lease]);
-    holder.wait_for_line("keepalived", PATIENCE).expect("the lease is renewed");
+    let behind = cluster.etcdctl("3.7").to(std::slice::from_ref(&gateway.url)).patient();
+    fs::write(&stall, "").expect("the folder is writable");
+    put(&cluster.members[1], "during");
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    // The gateway chooses the members in turn.
+    (0..3).for_each(|_| assert!(behind.run(&["get", "during"]).contains("during")));
+}
+
+#[test]
+fn lease_holders_with_two_endpoints_and_a_login_leave_a_partitioned_member() {
+    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--bcrypt-cost=4"]);
+    gateway::log_in(&cluster.endpoints()[0]);
+    let mut etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..2]).patient();
+    etcdctl.flags.push("--user=root:r".to_owned());
+    let granted = etcdctl.run(&["lease", "grant", "30"]);
+    let keep_alive = ["lease", "keep-alive", granted.split(' ').nth(1).expect("it has an ID")];
+    // Each stream begins at a random endpoint.
+    let holders = [(); 8].map(|()| etcdctl.spawn(&keep_alive));
+    for holder in &holders {
+        holder.wait_for_line("keepalived", PATIENCE).expect("the lease is renewed");
+    }
     fs::write(&cut, "").expect("the folder is writable");
-    eventually(PATIENCE, "a renewal at another member", || {
-        let renewals = holder.lines().iter().filter(|line| line.contains("keepalived")).count();
-        if renewals > 1 { Ok(()) } else { Err(holder.tail(3)) }
-    });
+    holders.iter().for_each(wait_for_second_renewal);
 }
 
 #[test]

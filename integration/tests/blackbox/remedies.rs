@@ -36,7 +36,7 @@ fn refusal(line: &str) -> String {
 }
 
 #[track_caller]
-fn check_has(member: &Member, key: &str) {
+pub(crate) fn check_has(member: &Member, key: &str) {
     let read = eventually(PATIENCE, key, || member.client().get(key, Consistency::Linearizable));
     assert!(read.is_some(), "{} lacks {key}", member.name);
 }

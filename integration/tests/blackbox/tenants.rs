@@ -125,6 +125,7 @@ fn a_member_that_joins_by_a_snapshot_has_the_quotas() {
     let load = Load::start("load", cluster.endpoints(), 32);
     load.wait_for_more(1_000);
     load.finish();
+    cluster.members[0].wait_for_log(&["saved snapshot"]);
     let joined = cluster.grow(Joining::AsLearner);
     cluster.members[joined].wait_for_log(&["\"applied snapshot\""]);
     cluster.promote(joined);

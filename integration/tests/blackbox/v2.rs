@@ -210,6 +210,8 @@ fn the_data_is_replicated_and_invisible_to_the_v3_api() {
         let load = Load::start("load", cluster.endpoints(), 32);
         load.wait_for_more(1_000);
         drop(load);
+        let leader = cluster.leader();
+        cluster.members[leader].wait_for_log(&["saved snapshot"]);
         let new = cluster.grow(Joining::AsVoter);
         cluster.members[new].wait_for_log(&[RECEIVED]);
         cluster.members.iter_mut().for_each(Member::kill);

@@ -14,6 +14,7 @@
 //!
 //! `permissions.rs` has scripts that send every request as every kind of caller. `gateway.rs` sends
 //! requests to the JSON gateways. `mixed.rs` runs generated scripts on clusters of both programs.
+//! `wire.rs` compares headers, trailers and compression.
 //!
 //! `ETCDD_DIFFERENTIAL_SEEDS=<first>..<end>` selects other seeds, and `ETCDD_DIFFERENTIAL_STEPS`
 //! sets the length of the scripts. If there is a difference, the test shortens the script and
@@ -39,6 +40,7 @@ mod script;
 mod session;
 mod shrink;
 mod streams;
+mod wire;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -22,7 +22,8 @@ fn learner_comes_and_goes(side: &Side) {
     let id = added.split_whitespace().nth(1).expect("the output names the member").to_owned();
     // Ids are padded with spaces.
     let normal = |text: &str| {
-        side.normal(text).replace(&id, "ID").replace("Member  ", "Member ").replace("  C", " C")
+        let text = side.normal(text).replace(&format!("Member {id:>16}"), "Member ID");
+        (0..16).fold(text.replace(&id, "ID"), |text, _| text.replace("  C", " C"))
     };
     let ways = [format!("{b1},{m0}"), format!("{m0},{b1}")].map(|listing| {
         format!(

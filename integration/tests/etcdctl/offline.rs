@@ -95,7 +95,7 @@ fn the_temporary_copy_is_removed_after_every_end() {
     };
     assert_eq!((run(get(&["/a/kept"]), "").code, copies()), (Some(0), 0));
     assert_eq!((run(get(&["/a/kept", "--rev=99"]), "").code, copies()), (Some(1), 0));
-    for (signal, code) in [(None, 6), (Some(Signal::TERM), 143)] {
+    for (signal, code) in [(None, 141), (Some(Signal::TERM), 143)] {
         let mut child = get(&["large"]).stdout(Stdio::piped()).spawn().expect("etcdctl starts");
         child.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("there is output");
         assert_eq!(copies(), 1);

@@ -27,18 +27,19 @@ fn a_full_cluster_with_a_member_down_recovers_in_both_ways_and_no_other_is_chang
     assert!(status.contains("endpoint status"), "{status}");
 
     (0..100).for_each(|_| put(&other.members[0], "key"));
-    for command in &report.commands("alarm-nospace")[1..] {
+    for command in report.commands("alarm-nospace").iter().filter(|it| !it.starts_with("etcdd ")) {
         output(shell(command).env("ETCDCTL_ENDPOINTS", &other.endpoints()[0]), "", PATIENCE);
     }
     other.own_etcdctl().run(&["get", "key", "--rev=2"]);
 
-    report.follow("alarm-nospace", "compaction");
+    paste(report.commands("alarm-nospace")[0]);
+    put(&cluster.members[0], "writes resume");
     Report::wait_for(&etcdctl, &[], &["!alarm-nospace"]);
     fill_quota(&mut client);
     let report = Report::wait_for(&etcdctl, &[], &["alarm-nospace"]);
     cluster.members[2].start();
     report.restart_all("alarm-nospace", "--quota-backend-bytes", &mut cluster);
-    report.follow("alarm-nospace", "alarm disarm");
+    paste(report.commands("alarm-nospace").last().expect("it disarms the alarm"));
     put(&cluster.members[0], "afterwards");
     Report::wait_for(&etcdctl, &[], &["!alarm-nospace", "!member-down", "!settings-differ"]);
     assert!(etcdctl.run(&["get", "kept"]).starts_with("kept"));
@@ -205,11 +206,12 @@ fn a_wrong_peer_url_is_corrected() {
         assert!(cluster.terminate(position).success());
     }
     cluster.start_all();
-    let report = Report::wait_for(&etcdctl, &["--command-timeout=1s"], &["member-isolated m2"]);
-    assert!(report.follow("member-isolated", "endpoint status").contains("no leader"));
-    let right = [("URL", cluster.members[2].peer_url.as_str())];
-    paste(&report.command("member-isolated", "member update", &right));
+    let report = Report::wait_for(&etcdctl, &[], &["one-way-link m2"]);
     put(&cluster.members[2], "it serves");
+    let right = [("URL", cluster.members[2].peer_url.as_str())];
+    let update = report.command("one-way-link", "member update", &right);
+    paste(&update);
+    assert!(report.follow("one-way-link", "member list").contains(right[0].1));
 }
 
 #[test]

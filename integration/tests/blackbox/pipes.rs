@@ -1,0 +1,47 @@
+//! Input files that are pipes, and output to a pipe that closes.
+
+use std::process::Command;
+
+use harness::output;
+use integration::{Cluster, PATIENCE, Server, succeed};
+
+use crate::migration::put;
+use crate::secured::{Certificates, prepare_of};
+
+/// A script that runs its arguments, with a pipe for each file in a flag.
+const WITH_PIPES: &str = r#"
+    for word; do
+        if [[ $word = --*=* && -f ${word#*=} ]]; then
+            exec {pipe}< <(cat "${word#*=}")
+            word=${word%%=*}=/dev/fd/$pipe
+        fi
+        words+=("$word")
+    done
+    [ "$pipe" ] && exec "${words[@]}""#;
+
+#[test]
+fn members_and_etcdctl_read_their_certificates_from_pipes() {
+    let (certificates, server) = (Certificates::new(), Server::under_test());
+    let mut cluster = prepare_of(server, &certificates, 2, &[]);
+    cluster.members.iter_mut().for_each(|member| member.run_by(&["bash", "-c", WITH_PIPES, "-"]));
+    cluster.start_all();
+    for words in ["put key value", "endpoint status --cluster"] {
+        let mut command = Command::new("bash");
+        command.args(["-c", WITH_PIPES, "-"]).arg(server.beside("etcdctl"));
+        command.args(["--endpoints", &cluster.endpoints()[0]]);
+        succeed(command.args(certificates.of_client("client")).args(words.split(' ')));
+    }
+}
+
+#[test]
+fn a_closed_output_pipe_gives_the_status_of_sigpipe() {
+    let cluster = Cluster::start(1);
+    put(&cluster.members[0], "key");
+    let watch = format!("watch key --rev=1 --endpoints={}", cluster.endpoints()[0]);
+    for (program, words) in [("etcdctl", &*watch), ("etcdutl", "version"), ("etcdd", "--version")] {
+        let mut command = Command::new("bash");
+        command.args(["-c", r#"exec > >(:); wait $!; "$@"; exit"#, "-"]);
+        command.arg(Server::under_test().beside(program)).args(words.split(' '));
+        assert_eq!(output(&mut command, "", PATIENCE).status.code(), Some(141), "{program}");
+    }
+}

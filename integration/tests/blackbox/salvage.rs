@@ -1,0 +1,102 @@
+//! The command that a damaged member names saves its intact data.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use integration::{Cluster, Member, Server, succeed};
+
+use crate::migration::put;
+use crate::stale_logs::{copy, log_of};
+
+/// Damages a member whose engine has 10 keys, and whose log has 10 more. Salvages and restores its
+/// data, and returns the report and the number of keys.
+fn salvage_after(damage: impl Fn(&Member)) -> (String, u64) {
+    let mut cluster = Cluster::start(1);
+    let [old_engine, before] = ["engine", "before"].map(|name| cluster.path().join(name));
+    let (directory, etcdutl) = (cluster.path().to_owned(), Server::under_test().beside("etcdutl"));
+    let member = &mut cluster.members[0];
+    let engine = member.data_dir.join("member/lsm");
+    (0..10).for_each(|number| put(member, &format!("key-{number:02}")));
+    member.terminate();
+    copy(&engine, &old_engine);
+    member.start();
+    (10..20).for_each(|number| put(member, &format!("key-{number:02}")));
+    // A start raises the high-water mark.
+    member.terminate();
+    member.start();
+    member.kill();
+    copy(&old_engine, &engine);
+
+    damage(member);
+    let command = format!("snapshot salvage --data-dir {} salvaged.db", member.data_dir.display());
+    member.fail_to_start(&[&format!("etcdutl {command}")]);
+    copy(&member.data_dir, &before);
+    let report = succeed(Command::new(&etcdutl).args(command.split(' ')).current_dir(&directory));
+    succeed(Command::new("diff").arg("-r").args([&member.data_dir, &before]));
+
+    member.wipe();
+    succeed(&mut member.restore_command(
+        &etcdutl,
+        &directory.join("salvaged.db"),
+        &member.listing(),
+    ));
+    member.start();
+    let keys = cluster.own_etcdctl().json(&["get", "--prefix", "key-"])["count"].as_u64();
+    (report, keys.expect("it is a number"))
+}
+
+/// Flips a bit in each place where a file below this directory has the text.
+fn flip_bit(directory: &Path, text: &str) {
+    for path in succeed(Command::new("grep").args(["-rl", text]).arg(directory)).lines() {
+        let mut bytes = fs::read(path).expect("it is readable");
+        let at = bytes.windows(text.len()).position(|found| found == text.as_bytes());
+        bytes[at.expect("grep has found it")] ^= 1;
+        fs::write(path, bytes).expect("it is writable");
+    }
+}
+
+#[test]
+fn without_the_log_the_engine_is_saved() {
+    let (report, keys) =
+        salvage_after(|member| fs::remove_dir_all(log_of(member)).expect("it exists"));
+    assert!(report.contains("Revision: 11 ") && report.contains("Missing: at least"), "{report}");
+    assert_eq!(keys, 10);
+}
+
+#[test]
+fn the_log_counts_up_to_its_damage() {
+    for (damaged, expected) in [("key-03", 10), ("key-15", 15)] {
+        let (report, keys) = salvage_after(|member| flip_bit(&log_of(member), damaged));
+        assert!(report.contains("member/wal/") && report.contains("is damaged"), "{report}");
+        assert_eq!(keys, expected, "{report}");
+    }
+}
+
+#[test]
+fn a_whole_log_replaces_a_missing_or_damaged_engine() {
+    let engine = |member: &Member| member.data_dir.join("member/lsm");
+    let missing = salvage_after(|member| fs::remove_dir_all(engine(member)).expect("it exists"));
+    let damaged = salvage_after(|member| flip_bit(&engine(member), "key-0"));
+    for (report, keys) in [missing, damaged] {
+        assert!(keys == 20 && report.contains("Missing: nothing"), "{keys} keys: {report}");
+    }
+}
+
+#[test]
+fn the_log_of_another_cluster_is_not_applied() {
+    let [own, other] = [1, 5].map(|keys| {
+        let mut cluster = Cluster::start(1);
+        (0..keys).for_each(|_| put(&cluster.members[0], "key"));
+        cluster.terminate(0);
+        cluster
+    });
+    copy(&log_of(&other.members[0]), &log_of(&own.members[0]));
+    for action in ["salvage", "save"] {
+        let mut command = Command::new(Server::under_test().beside("etcdutl"));
+        command.args(["snapshot", action, "mixed.db", "--data-dir"]).arg(&own.members[0].data_dir);
+        let output = command.current_dir(own.path()).output().expect("it starts");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("another cluster"), "{output:?}");
+        assert!(!own.path().join("mixed.db").exists());
+    }
+}

@@ -1,0 +1,169 @@
+//! A member whose log or whole disk was rolled back does not serve the old data.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use integration::{Cluster, Joining, Member, PATIENCE, Server, eventually, succeed};
+
+use crate::migration::put;
+use crate::remedies::check_has;
+
+const SALVAGE: &str = "etcdutl snapshot salvage";
+
+pub(crate) fn log_of(member: &Member) -> PathBuf {
+    member.data_dir.join("member/wal")
+}
+
+pub(crate) fn copy(from: &Path, to: &Path) {
+    succeed(Command::new("rm").arg("-rf").arg(to));
+    succeed(Command::new("cp").arg("-r").args([from, to]));
+}
+
+/// The greater of the two numbers in the file.
+fn high_water_mark(member: &Member) -> u64 {
+    let bytes = fs::read(member.data_dir.join("member/high-water-mark")).expect("it exists");
+    let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("it fits"));
+    number(0).max(number(4096))
+}
+
+/// Three killed members. Each has a copy of its log from before the key `new` in `DATA_DIR.old`,
+/// and only its mark shows that this copy is stale.
+fn cluster_with_old_logs() -> Cluster {
+    let mut cluster = Cluster::start(3);
+    // The entries of the start, and of any election, cause a sync of the engine instead of a mark.
+    let write_until_marked = |cluster: &Cluster, key: &str| {
+        put(&cluster.members[0], key);
+        let status = cluster.own_etcdctl().json(&["endpoint", "status"]);
+        let index = status[0]["Status"]["raftIndex"].as_u64().expect("it is a number");
+        eventually(PATIENCE, "the marks", || {
+            put(&cluster.members[0], key);
+            let lowest = cluster.members.iter().map(high_water_mark).min();
+            if lowest >= Some(index) { Ok(()) } else { Err(format!("{lowest:?} of {index}")) }
+        });
+    };
+    write_until_marked(&cluster, "old");
+    for member in &cluster.members {
+        copy(&log_of(member), &member.data_dir.with_extension("old"));
+    }
+    write_until_marked(&cluster, "new");
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster
+}
+
+fn roll_back_log(member: &Member) {
+    copy(&log_of(member), &member.data_dir.with_extension("new"));
+    copy(&member.data_dir.with_extension("old"), &log_of(member));
+}
+
+#[test]
+fn a_stale_log_is_refused_until_it_is_replaced_or_repaired() {
+    let mut cluster = cluster_with_old_logs();
+    for member in &mut cluster.members {
+        roll_back_log(member);
+        member.fail_to_start(&["this member had synced index", SALVAGE]);
+    }
+    for member in &cluster.members[..2] {
+        copy(&member.data_dir.with_extension("new"), &log_of(member));
+    }
+    // A member of an earlier release has no mark.
+    fs::remove_file(cluster.members[0].data_dir.join("member/high-water-mark")).expect("it exists");
+    cluster.start_these(&[0, 1]);
+    cluster.members[2].add_flag("--auto-repair".to_owned());
+    cluster.members[2].start();
+    cluster.members.iter().for_each(|member| check_has(member, "new"));
+}
+
+#[test]
+fn an_interrupted_repair_does_not_stop_a_member_whose_log_is_back() {
+    let mut cluster = cluster_with_old_logs();
+    let member = &mut cluster.members[0];
+    roll_back_log(member);
+    member.add_flag("--auto-repair".to_owned());
+    member.spawn();
+    member.wait_for_log(&["starting a repair"]);
+    member.kill();
+    copy(&member.data_dir.with_extension("new"), &log_of(member));
+    cluster.start_these(&[0, 1]);
+    check_has(&cluster.members[0], "new");
+}
+
+#[test]
+fn forcing_a_new_cluster_accepts_a_stale_log_and_resets_the_mark() {
+    let mut cluster = cluster_with_old_logs();
+    let member = &mut cluster.members[0];
+    roll_back_log(member);
+    member.add_flag("--force-new-cluster".to_owned());
+    member.start();
+    member.remove_flags("--force-new-cluster");
+    member.restart();
+    check_has(member, "old");
+}
+
+#[test]
+fn a_log_that_is_lost_right_after_the_first_start_is_missed() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    let wal_dir = cluster.path().join("wal");
+    let member = &mut cluster.members[0];
+    member.add_flag(format!("--wal-dir={}", wal_dir.display()));
+    member.start();
+    put(member, "key");
+    member.kill();
+    fs::remove_dir_all(&wal_dir).expect("it exists");
+    member.fail_to_start(&["is missing", SALVAGE]);
+}
+
+#[test]
+fn a_former_sole_voter_that_was_rolled_back_stops_and_stays_out() {
+    roll_back_sole_voter(false);
+}
+
+/// The former learner's responses depose the copy before the leader contacts it.
+#[test]
+fn a_rolled_back_sole_voter_with_a_learner_stops_too() {
+    roll_back_sole_voter(true);
+}
+
+fn roll_back_sole_voter(has_learner: bool) {
+    let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false", "--auto-repair"]);
+    let old = cluster.path().join("old");
+    let learner = has_learner.then(|| cluster.grow(Joining::AsLearner));
+    cluster.terminate(0);
+    copy(&cluster.members[0].data_dir, &old);
+    cluster.members[0].start();
+    match learner {
+        Some(learner) => cluster.promote(learner),
+        None => _ = cluster.grow(Joining::AsVoter),
+    }
+    cluster.grow(Joining::AsVoter);
+    put(&cluster.members[0], "of the cluster");
+    cluster.members.iter_mut().for_each(Member::kill);
+
+    copy(&old, &cluster.members[0].data_dir);
+    cluster.members[0].start();
+    put(&cluster.members[0], "of the copy");
+    cluster.start_these(&[1, 2]);
+    check_has(&cluster.members[1], "of the cluster");
+    let first = &mut cluster.members[0];
+    first.wait_for_log(&["has run as the only voter"]);
+    assert!(!first.wait_for_end().success());
+
+    cluster.members[1..].iter_mut().for_each(Member::kill);
+    let first = &mut cluster.members[0];
+    first.fail_to_start(&["has run as the only voter"]);
+    first.add_flag("--force-new-cluster".to_owned());
+    first.start();
+    first.remove_flags("--force-new-cluster");
+    first.restart();
+    check_has(first, "of the copy");
+}
+
+#[test]
+fn the_leader_logs_a_snapshot_as_etcd_does() {
+    let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
+    let mut cluster = Cluster::start_with(3, &flags);
+    cluster.make_leader(0);
+    cluster.terminate(2);
+    (0..30).for_each(|_| put(&cluster.members[0], "key"));
+    cluster.members[0].wait_for_log(&["saved snapshot", "snapshot-index"]);
+}
