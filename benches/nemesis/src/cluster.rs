@@ -10,6 +10,7 @@ use harness::postgres::Postgres;
 use harness::{PATIENCE, Process, client_tls_flags, eventually, member_tls_flags, output};
 use integration::Tools;
 use nemesis::{GoClients, Link, Weather};
+use rustix::process::Signal;
 use tls::authority::{Authority, Certified, Subject};
 
 use crate::autopilot::{self, AutopilotStatus};
@@ -35,6 +36,8 @@ const FLAGS: [&str; 5] = [
 pub(crate) struct Cluster {
     pub(crate) setup: Setup,
     pub(crate) clients: GoClients,
+    /// The flags of all members, besides those that the setup needs.
+    pub(crate) flags: &'static [&'static str],
     proxy: Option<Process>,
     /// One of them is spare. With the autopilot, that one is a replica.
     pub(crate) machines: Vec<Machine>,
@@ -67,6 +70,7 @@ impl Cluster {
         }
         Self {
             clients: GoClients::spawn(Path::new("."), &flags),
+            flags: &FLAGS,
             proxy: None,
             machines: machines.collect(),
             database: (setup.kind == Kind::Journal).then(Postgres::start),
@@ -159,7 +163,7 @@ impl Cluster {
         if self.machines[at].is_running() || !self.machines[at].is_enabled {
             return;
         }
-        let mut flags = [&FLAGS, self.setup.parts].concat();
+        let mut flags = [self.flags, self.setup.parts].concat();
         if self.database.is_some() {
             flags.extend(["--consensus=journal", "--journal-checkpoint-bytes=8192"]);
         }
@@ -181,6 +185,10 @@ impl Cluster {
     pub(crate) fn supervise_all(&mut self) {
         (0..self.machines.len()).for_each(|at| self.supervise(at));
         assert!(!self.proxy.as_mut().is_some_and(Process::has_ended), "the proxy has exited");
+    }
+
+    pub(crate) fn kill_all(&mut self) {
+        self.machines.iter_mut().for_each(|machine| machine.stop(Signal::KILL));
     }
 
     /// Waits until all members serve. Returns the leader's position.

@@ -3,7 +3,7 @@
 //! A seed chooses a setup and rounds (`plan`). In each round the operator begins a step, several
 //! faults hit, the operator continues, and the faults end (`run`). Each member has a network
 //! namespace behind a router (`link`), and a disk of `powercut`. The clients and their checks
-//! are in `integration/clients/nemesis`.
+//! are in `integration/clients/nemesis`. `parity` uses the same clusters to compare with etcd.
 //!
 //! # Invariants
 //!
@@ -17,6 +17,7 @@ mod cluster;
 mod faults;
 mod machine;
 mod operator;
+mod parity;
 mod plan;
 mod run;
 mod timeline;
@@ -26,14 +27,15 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, io, iter, thread};
 
-use clap::{Parser, ValueEnum};
+use clap::{Parser, Subcommand, ValueEnum};
 use integration::{Release, Server};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::cluster::Cluster;
+use crate::parity::Parity;
 use crate::plan::{Kind, Pace, Round, Setup};
-use crate::run::isolated;
+use crate::run::{isolated, isolated_in};
 use crate::timeline::Timeline;
 
 /// Runs real members and etcd's own clients under random faults and operators' steps.
@@ -67,6 +69,13 @@ struct Options {
     /// Plays one seed in the present namespaces and directory
     #[arg(long, hide = true)]
     inside: Option<u64>,
+    #[command(subcommand)]
+    mode: Option<Mode>,
+}
+
+#[derive(Subcommand)]
+enum Mode {
+    Parity(Parity),
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -108,7 +117,11 @@ fn main() -> io::Result<ExitCode> {
         fastrand::seed(seed);
         run::play(Cluster::new(setup, seed, pace, &source), rounds.take(options.rounds), pace);
     }
-    if options.seeds.is_empty() {
+    if let Some(Mode::Parity(parity)) = &options.mode {
+        if let Some(contestant) = parity.trial_of {
+            parity.play(contestant, &source);
+        }
+    } else if options.seeds.is_empty() {
         let server = Server::at(source.join("etcdd"));
         let seeds = iter::repeat_with(|| fastrand::u32(..).into());
         let playable = seeds.filter(|seed| server.has_parts(options.draw(*seed).0.parts));
@@ -132,6 +145,9 @@ fn main() -> io::Result<ExitCode> {
     fs::copy(this, programs.path().join("etcdd-nemesis"))?;
     for name in ["etcdd", "etcdctl", "etcdutl"] {
         fs::copy(source.join(name), programs.path().join(name))?;
+    }
+    if let Some(Mode::Parity(parity)) = &options.mode {
+        return Ok(parity.run(programs.path(), options.jobs.div_ceil(2)));
     }
     if options.seeds.iter().any(|seed| options.draw(*seed).0.kind == Kind::BesideRelease) {
         // The newest release with a lower command level, so that `upgrade finish` has an effect.
@@ -185,13 +201,9 @@ impl Campaign {
     /// Returns the folder of a run that has passed, and the harm to its clients.
     fn play(&self, seed: u64, server: Servers) -> Option<(TempDir, usize)> {
         let folder = TempDir::with_prefix(format!("etcdd-nemesis-{seed}-")).expect("it is created");
-        let log = File::create(folder.path().join("run.log")).expect("the folder is writable");
-        let mut command = isolated();
+        let mut command = isolated_in(folder.path());
         command.arg(self.programs.path().join("etcdd-nemesis")).arg(format!("--inside={seed}"));
-        command.args(self.flags(server)).current_dir(&folder).env("TMPDIR", "/run");
-        // The last lines of the log must be the reason of a failure.
-        command.env("RUST_BACKTRACE", "0");
-        command.stderr(log.try_clone().expect("a file can be shared")).stdout(log);
+        command.args(self.flags(server));
         let has_passed = command.status().expect("unshare has run before").success();
 
         let timeline = Timeline::read(folder.path());

@@ -1,10 +1,10 @@
 //! The run of one seed, in its own namespaces. A failed check is a panic.
 
+use std::fs::File;
 use std::panic::{self, AssertUnwindSafe};
+use std::path::Path;
 use std::process::{self, Command};
 use std::thread;
-
-use rustix::process::Signal;
 
 use crate::cluster::Cluster;
 use crate::faults::Faults;
@@ -21,6 +21,16 @@ pub(crate) fn isolated() -> Command {
     command
 }
 
+/// Like [`isolated`], in this directory and with its output in `run.log` there.
+pub(crate) fn isolated_in(directory: &Path) -> Command {
+    let log = File::create(directory.join("run.log")).expect("the directory is writable");
+    let mut command = isolated();
+    // The last lines of the log must be the reason of a failure.
+    command.current_dir(directory).env("TMPDIR", "/run").env("RUST_BACKTRACE", "0");
+    command.stderr(log.try_clone().expect("a file can be shared")).stdout(log);
+    command
+}
+
 /// Plays the rounds, and ends this process.
 pub(crate) fn play(mut cluster: Cluster, rounds: impl Iterator<Item = Round>, pace: Pace) -> ! {
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
@@ -32,7 +42,7 @@ pub(crate) fn play(mut cluster: Cluster, rounds: impl Iterator<Item = Round>, pa
             await_backup(&mut cluster);
         }
         check(&mut cluster);
-        cluster.machines.iter_mut().for_each(|machine| machine.stop(Signal::KILL));
+        cluster.kill_all();
     }));
     if outcome.is_err() {
         for machine in &mut cluster.machines {

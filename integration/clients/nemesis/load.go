@@ -30,6 +30,8 @@ const (
 	streak = 14
 	// Go's client repeats even a write after this error.
 	refusal = "there is no connection available"
+	// Only watchers with this metadata leave a member that cannot serve.
+	failoverHeader = "etcdd-failover"
 )
 
 var lastName atomic.Int64
@@ -194,7 +196,7 @@ func (l *load) watch(number int) {
 	name, position := fmt.Sprint("watch", number), &l.positions[number]
 	for ; l.client.Ctx().Err() == nil; time.Sleep(100 * time.Millisecond) {
 		// The library shares a stream between watchers with equal metadata.
-		ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(l.client.Ctx(), "watcher", name))
+		ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(l.client.Ctx(), "watcher", name, failoverHeader, "1"))
 		if number%2 == 1 {
 			ctx = clientv3.WithRequireLeader(ctx)
 		}

@@ -14,6 +14,8 @@
 //	compact                compacts the revisions that any watcher has received
 //	serial URL             prints the serial number of a member's certificate
 //	check URLS             stops the clients, and checks the history and these members' states
+//	applications URLS      starts the applications of parity.go
+//	outcomes               ends them, and prints their failures as JSON
 //
 // The file calls.tsv gets a row for each call, and for each write that a watcher receives: the kind,
 // the call's beginning and the end in microseconds since 1970, the error, and details. The kind of a
@@ -62,14 +64,20 @@ func main() {
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	rows = log.New(must(os.Create(filepath.Join(*folder, "calls.tsv"))), "", 0)
 	var current *load
+	var compared *comparison
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		words := append(strings.Fields(input.Text()), "", "", "")
 		urls := strings.Split(words[1], ",")
 		var answer any
 		var err error
-		if words[0] == "begin" {
+		switch words[0] {
+		case "applications":
+			compared = beginComparison(urls)
+		case "outcomes":
+			answer, err = compared.finish()
+		case "begin":
 			current, err = begin(urls, current, must(strconv.ParseInt("0"+words[2], 10, 64)))
-		} else {
+		default:
 			answer, err = obey(current, words[0], urls)
 		}
 		if current != nil {

@@ -51,7 +51,7 @@ func probe(_ string, member *grpc.ClientConn) error {
 	return eventually("a member that serves or says that it does not", func(context.Context) error {
 		ctx, cancel := context.WithTimeout(context.Background(), patience+time.Second)
 		defer cancel()
-		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, version.APIVersion)
+		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, version.APIVersion, failoverHeader, "1")
 		_, err := pb.NewKVClient(member).Put(ctx, &pb.PutRequest{Key: []byte("probe")})
 		if err = errors.Join(err, nextEvent(ctx, member)); err == nil {
 			return nil

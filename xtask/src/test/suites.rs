@@ -129,12 +129,13 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "chaos",
-        about: "power cuts, full disks, floods and the nemesis",
+        about: "power cuts, full disks, floods, the nemesis, and parity with etcd",
         tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2 postgresql",
         steps: &[
             crates(Selection::DEFAULT, Some("disk_faults")),
             integration("blackbox", OnlyExcept(CHAOS, COMPONENTS), Release, Parallel),
             Driver("nemesis", || nemesis(Release, "9,108,237,282,374")),
+            Driver("parity with etcd", || nemesis::command(Release, &["--jobs=6", "parity"])),
         ],
     },
     Suite {
@@ -207,8 +208,11 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "kubernetes",
         about: "kubeadm, real API servers and the Helm chart",
-        tools: "etcd-3.6 kubernetes postgresql",
-        steps: &[integration("kubernetes", All, Release, Serial)],
+        tools: "client-nemesis etcd-3.6 etcd-3.7 kubernetes postgresql",
+        steps: &[
+            integration("kubernetes", All, Release, Serial),
+            Driver("parity with etcd", api_server_parity),
+        ],
     },
     Suite {
         name: "arm64",
@@ -237,6 +241,11 @@ const fn integration(
 /// Together, the seeds of all suites have most kinds of setups, faults and operator steps.
 fn nemesis(binaries: Binaries, seeds: &str) -> Result<Command, String> {
     nemesis::command(binaries, &["--rounds=2", "--jobs=2", "--seeds", seeds])
+}
+
+fn api_server_parity() -> Result<Command, String> {
+    let cases = ["--jobs=2", "parity", "--clients=kubernetes", "--faults=short-partition,drain"];
+    nemesis::command(Release, &cases)
 }
 
 /// The seeds are fixed, so that only a change of the code can cause a failure.

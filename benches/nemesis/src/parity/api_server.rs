@@ -1,0 +1,68 @@
+//! A real kube-apiserver with one endpoint, as kubeadm configures it.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use harness::{PATIENCE, Process, eventually, installed, output};
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, TLS};
+
+/// The API server logs this when one of its watches on etcd fails.
+const FAILED_WATCH: &str = "watch chan error";
+
+pub(super) struct ApiServer {
+    process: Process,
+    watches: u64,
+}
+
+impl ApiServer {
+    /// Waits until the API server is ready, and compacts the history behind its quiet watches.
+    pub(super) fn start(cluster: &Cluster, member: usize) -> Self {
+        fs::write("tokens.csv", "token,admin,1,system:masters\n").expect("it is writable");
+        let mut command = Command::new(installed("kubernetes/bin/kube-apiserver"));
+        command.args(["--etcd-servers", &cluster.urls(&[member]), "--cert-dir=kubernetes"]);
+        command.args([
+            "--token-auth-file=tokens.csv",
+            "--service-account-issuer=https://issuer.invalid",
+        ]);
+        command.args(["--advertise-address=192.0.2.1", "--bind-address=127.0.0.1"]);
+        // It logs a compacted watch only from this level on.
+        command.arg("--vmodule=watcher=2");
+        for flag in ["--service-account-key-file", "--service-account-signing-key-file"] {
+            command.args([flag, &format!("{TLS}/root-key.pem")]);
+        }
+        let process = Process::spawn(&mut command, Some(Path::new("kube-apiserver.log")));
+        wait_until_ready();
+        let metrics = curl(&format!("{}/metrics", cluster.urls(&[member]))).expect("it serves");
+        let watches = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("etcd_debugging_mvcc_watcher_total ")?.parse().ok());
+        let etcdctl = |words: &str| cluster.etcdctl(&[member], words).expect("it serves");
+        etcdctl("put other 1");
+        let put: Value = serde_json::from_str(&etcdctl("put other 2 -w json")).expect("it is JSON");
+        etcdctl(&format!("compact {}", put["header"]["revision"]));
+        Self { process, watches: watches.filter(|count| *count > 0).expect("it has watches") }
+    }
+
+    /// The table with the number of failed watches, as JSON.
+    pub(super) fn outcomes(self) -> String {
+        wait_until_ready();
+        let failed = self.process.lines().iter().filter(|line| line.contains(FAILED_WATCH)).count();
+        json!({ "watches": { "failed": failed, "total": self.watches } }).to_string()
+    }
+}
+
+fn wait_until_ready() {
+    eventually(PATIENCE, "the API server", || curl("https://127.0.0.1:6443/readyz"));
+}
+
+fn curl(url: &str) -> Result<String, String> {
+    let mut command = Command::new("curl");
+    command.args(["-fksS", "--noproxy", "*", "-H", "Authorization: Bearer token", url]);
+    let ended = output(&mut command, "", PATIENCE);
+    let [out, err] =
+        [ended.stdout, ended.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
+    if ended.status.success() { Ok(out) } else { Err(err) }
+}
