@@ -118,7 +118,7 @@ fn a_former_sole_voter_that_was_rolled_back_stops_and_stays_out() {
     roll_back_sole_voter(false);
 }
 
-/// The former learner's responses depose the copy before the leader contacts it.
+/// The former learner takes the copy for its leader, so the real cluster elects no other.
 #[test]
 fn a_rolled_back_sole_voter_with_a_learner_stops_too() {
     roll_back_sole_voter(true);
@@ -136,7 +136,7 @@ fn roll_back_sole_voter(has_learner: bool) {
         None => _ = cluster.grow(Joining::AsVoter),
     }
     cluster.grow(Joining::AsVoter);
-    put(&cluster.members[0], "of the cluster");
+    (0..10).for_each(|_| put(&cluster.members[0], "of the cluster"));
     cluster.members.iter_mut().for_each(Member::kill);
 
     copy(&old, &cluster.members[0].data_dir);

@@ -98,14 +98,14 @@ pub enum StopReason {
     Requested,
     /// The member is the only voter that it knows, but its cluster has another leader.
     #[error(
-        "this member has run as the only voter, but member {leader} leads a cluster with the same \
-         ID, so this data directory was rolled back or restored; to keep the other members' data, \
-         save this member's own writes with etcdutl snapshot save --data-dir, remove this member, \
-         and add it again with an empty data directory; to keep only this member's data, stop the \
-         others for good, and start it once with --force-new-cluster"
+        "this member has run as the only voter, but member {leader} has another history of the \
+         cluster, so this data directory was rolled back or restored; to keep the other members' \
+         data, save this member's own writes with etcdutl snapshot save --data-dir, remove this \
+         member, and add it again with an empty data directory; to keep only this member's data, \
+         stop the others for good, and start it once with --force-new-cluster"
     )]
     RivalLeader {
-        /// The other leader.
+        /// The other leader, or a learner that has its entries.
         leader: NodeId,
     },
     /// The log ends before the member's high-water mark.

@@ -18,7 +18,7 @@ pub enum Effect {
     /// This member is the only voter that it knows, but another member leads, so the histories have
     /// forked. The member must stop, and must not start again by itself.
     RivalLeader {
-        /// The other leader.
+        /// The other leader, or a learner that has its entries.
         leader: NodeId,
     },
     /// Write to the log. Report [`Event::Persisted`](crate::Event::Persisted), once for all writes

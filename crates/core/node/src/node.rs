@@ -554,20 +554,27 @@ impl Node {
     /// Whether a message shows that this member is wrong to take itself for the only voter.
     /// No other member could win an election without this member's vote.
     fn is_from_rival(&self, message: &Message) -> bool {
-        let is_from_leader = matches!(
-            message.body,
-            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
-        );
-        let Some(term) = message.term.filter(|_| is_from_leader && self.membership.is_sole_voter())
-        else {
+        let Some(term) = message.term.filter(|_| self.membership.is_sole_voter()) else {
             return false;
         };
-        // A follower may still be applying the entries that add the other voters.
-        let status = self.consensus.status();
-        let disagrees =
-            status.role != Role::Follower || contradiction(self.committed, message).is_some();
-        term >= status.term && disagrees
-            || self.membership.was_alone_in(term) && status.commit <= self.applied
+        match message.body {
+            // A learner has entries that this leader has lost.
+            Body::AppendAccepted { matched, .. } => {
+                term == self.leadership.term
+                    && self.membership.was_alone_in(term)
+                    && matched > self.committed.index
+                    && matched > self.consensus.status().last.index
+            }
+            // A follower may still be applying the entries that add the other voters.
+            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
+                let status = self.consensus.status();
+                let disagrees = status.role != Role::Follower
+                    || contradiction(self.committed, message).is_some();
+                term >= status.term && disagrees
+                    || self.membership.was_alone_in(term) && status.commit <= self.applied
+            }
+            _ => false,
+        }
     }
 
     fn receive_bound(

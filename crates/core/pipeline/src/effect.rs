@@ -51,7 +51,7 @@ pub enum Effect<'a> {
     },
     /// As [`node::Effect::RivalLeader`]: the member must stop.
     RivalLeader {
-        /// The other leader.
+        /// The other leader, or a learner that has its entries.
         leader: NodeId,
     },
     /// As [`node::Effect::Outdated`]: the member must stop.

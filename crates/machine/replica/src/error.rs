@@ -87,7 +87,7 @@ pub enum StopReason {
     /// The member is the only voter that it knows, but its cluster has another leader.
     #[error("this member has run as the only voter, but {leader} leads: its data is an old copy")]
     RivalLeader {
-        /// The other leader.
+        /// The other leader, or a learner that has its entries.
         leader: NodeId,
     },
     /// The log is an old copy, or was emptied.
