@@ -47,6 +47,7 @@ pub(crate) fn detached(caller: &Caller) -> Caller {
     detached.requires_leader = caller.requires_leader;
     detached.is_forwarded = caller.is_forwarded;
     detached.moves_streams = caller.moves_streams;
+    detached.wants_resume_points = caller.wants_resume_points;
     detached
 }
 

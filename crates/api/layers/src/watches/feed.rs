@@ -182,6 +182,10 @@ impl Feed {
         }
     }
 
+    pub(super) fn request_progress(&self) {
+        self.asked.notify_one();
+    }
+
     /// An older feed of the topic that has all events after this revision. This feed must have
     /// received all events up to it.
     pub(super) fn older(&self, revision: i64) -> Option<Arc<Self>> {

@@ -26,7 +26,7 @@ use crate::upstream::{broken, check_read, ended};
 const PROGRESS_RETRY: Duration = Duration::from_millis(100);
 
 /// The pause before a feed resumes. It is the longest pause of Go's client.
-const RESUME_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RESUME_PAUSE: Duration = Duration::from_millis(100);
 
 /// Reads an upstream watcher into a ring. It never waits for a client.
 pub(super) struct FeedTask {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use proto::Reason;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest};
-use services::{Caller, Status, refusal, status};
+use services::{Caller, Code, Status, refusal, status};
+use tokio::time::sleep;
 
 use super::batch::ClientWatcher;
 use super::feed::{Feed, Feeds, Start};
+use super::feed_task::RESUME_PAUSE;
 use crate::keys::KeyRange;
 use crate::upstream::{broken, check_read};
 
@@ -43,7 +45,15 @@ pub(super) async fn check(
 ) -> Result<ResponseHeader, Status> {
     let (key, range_end) = (range.key.clone(), range.end.clone());
     let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-    check_read(&*feeds.upstream.kv, caller, request).await
+    loop {
+        match check_read(&*feeds.upstream.kv, caller, request.clone()).await {
+            // An error would end the stream, and with it the client's other watchers.
+            Err(status) if status.code() == Code::Unavailable && !caller.requires_leader => {
+                sleep(RESUME_PAUSE).await;
+            }
+            checked => return checked,
+        }
+    }
 }
 
 /// Makes the checks in the order of etcd's members.

@@ -160,8 +160,11 @@ impl ClientStream {
             }
             ProgressStep::Reading(read) => {
                 let Poll::Ready(header) = read.poll_unpin(context) else { return Ok(false) };
-                // If its token has expired, the client resumes with a new one.
-                watchers.learn(header.map_err(broken)?);
+                match header {
+                    Ok(header) => watchers.learn(header),
+                    // A member also answers without a leader or a valid token.
+                    Err(_) => watchers.learn_from_feeds(),
+                }
                 ProgressStep::Holding(Box::pin(sleep(HOLD)))
             }
             ProgressStep::Holding(timer) => {

@@ -83,6 +83,14 @@ impl Subscriptions {
         }
     }
 
+    /// Learns the newest revision of the feeds, and asks them for a newer one for the next time.
+    pub(super) fn learn_from_feeds(&mut self) {
+        for Subscription { feed, .. } in self.by_feed.values() {
+            self.header.revision = self.header.revision.max(feed.ring.lock().confirmed);
+            feed.request_progress();
+        }
+    }
+
     /// Adds a watcher with this id, or with a free one for 0. Returns `None` if the id is in use.
     pub(super) fn add(&mut self, id: i64, watcher: ClientWatcher, feed: &Arc<Feed>) -> Option<i64> {
         let id = match id {

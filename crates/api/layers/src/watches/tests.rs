@@ -443,3 +443,16 @@ async fn a_client_that_must_log_in_again_gets_the_resume_point_of_each_watcher()
     assert_eq!((point.watch_id, point.header.unwrap().revision), (1, 20));
     assert!(soon(client.responses.next()).await.unwrap().is_err());
 }
+
+#[tokio::test]
+async fn a_progress_request_without_permission_is_answered_from_the_feeds() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let mut feed = client.open(&upstream, of("a"), 0).await;
+    upstream.denies.store(true, Ordering::Relaxed);
+    client.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    assert_eq!(client.next().await, progress(-1, 10));
+    asked_for_progress(&mut feed).await;
+    feed.answer(events(&[11], 1));
+    assert_eq!(client.revisions().await, [11]);
+}
