@@ -54,13 +54,6 @@ fn check_calls(etcdctl: &Etcdctl, prefix: &str) {
     }
 }
 
-fn wait_for_second_renewal(holder: &Process) {
-    eventually(PATIENCE, "a renewal at another member", || {
-        let renewals = holder.lines().iter().filter(|line| line.contains("keepalived")).count();
-        if renewals > 1 { Ok(()) } else { Err(holder.tail(3)) }
-    });
-}
-
 /// Watches the key `before`, and compacts the history after its only event.
 fn watch_quiet_key(cluster: &Cluster, clients: &[Etcdctl]) -> Vec<Process> {
     let watchers =
@@ -160,6 +153,25 @@ fn our_client_and_proxy_resume_quiet_watchers_after_a_compaction() {
 }
 
 #[test]
+fn our_client_resumes_through_the_proxy_after_its_token_is_lost() {
+    let mut cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
+    gateway::log_in(&cluster.endpoints()[0]);
+    let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints(), &[]);
+    let mut etcdctl = cluster.own_etcdctl();
+    etcdctl.flags.push("--user=root:r".to_owned());
+    etcdctl.run(&["put", "quiet", "before"]);
+    let watcher =
+        etcdctl.to(std::slice::from_ref(&proxy.url)).spawn(&["watch", "quiet", "--rev=1"]);
+    watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    (0..3).for_each(|_| _ = etcdctl.run(&["put", "other", "1"]));
+    etcdctl.run(&["compact", "5"]);
+    cluster.terminate(0);
+    cluster.members[0].start();
+    etcdctl.run(&["put", "quiet", "after the restart"]);
+    watcher.wait_for_line("after the restart", PATIENCE).expect("the watcher has resumed");
+}
+
+#[test]
 fn clients_leave_a_member_that_is_cut_off() {
     let (mut cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
     let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints(), &[]);
@@ -242,14 +254,10 @@ fn a_client_with_one_endpoint_waits_as_with_etcd() {
     watcher.wait_for_line("no leader", PATIENCE).expect("the watcher requires a leader");
     // This is etcd's answer after 7 s, which is longer than 100 refused attempts would take.
     read.wait_for_line("etcdserver: request timed out", PATIENCE).expect("the read is admitted");
+    write.wait_for_line("DeadlineExceeded", PATIENCE).expect("the write is retried");
     fs::remove_file(&cut).expect("the file exists");
     read.wait_for_line("before", PATIENCE).expect("the read succeeds");
-    eventually(PATIENCE, "etcd's outcome of the write", || {
-        let is_outcome = |line: &String| {
-            line == "OK" || line.starts_with("Error: etcdserver: request timed out")
-        };
-        if write.lines().iter().any(is_outcome) { Ok(()) } else { Err(write.tail(3)) }
-    });
+    write.wait_for_line("OK", PATIENCE).expect("the write succeeds");
 }
 
 #[test]
@@ -265,20 +273,15 @@ fn a_reader_behind_the_gateway_leaves_a_stalled_member() {
 }
 
 #[test]
-fn lease_holders_with_two_endpoints_and_a_login_leave_a_partitioned_member() {
-    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--bcrypt-cost=4"]);
-    gateway::log_in(&cluster.endpoints()[0]);
-    let mut etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..2]).patient();
-    etcdctl.flags.push("--user=root:r".to_owned());
-    let granted = etcdctl.run(&["lease", "grant", "30"]);
-    let keep_alive = ["lease", "keep-alive", granted.split(' ').nth(1).expect("it has an ID")];
-    // Each stream begins at a random endpoint.
-    let holders = [(); 8].map(|()| etcdctl.spawn(&keep_alive));
-    for holder in &holders {
-        holder.wait_for_line("keepalived", PATIENCE).expect("the lease is renewed");
-    }
+fn a_client_behind_a_load_balancer_keeps_its_connection_to_a_member_without_a_quorum() {
+    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
     fs::write(&cut, "").expect("the folder is writable");
-    holders.iter().for_each(wait_for_second_renewal);
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    // A second connection would reach another member, which would serve the read.
+    let gateway = Relay::gateway(Server::under_test(), &cluster.endpoints(), &[]);
+    let behind = cluster.etcdctl("3.7").to(std::slice::from_ref(&gateway.url)).patient();
+    let read = behind.spawn(&["get", "before"]);
+    read.wait_for_line("etcdserver: request timed out", PATIENCE).expect("the read waits");
 }
 
 #[test]

@@ -69,8 +69,6 @@ pub(crate) struct Diversion {
     /// Whether the member is not fit. Each call reads this.
     is_active: AtomicBool,
     fitness: watch::Sender<Fitness>,
-    /// Whether a client has logged in at another member since the fitness last changed.
-    others_serve: AtomicBool,
     /// Wakes the reads that wait when the member gets stuck.
     fell_behind: Notify,
     returns: Mutex<Returns>,
@@ -84,7 +82,6 @@ impl Diversion {
             return;
         }
         self.is_active.store(fitness != Fitness::Fit, Ordering::Relaxed);
-        self.others_serve.store(false, Ordering::Relaxed);
         self.fitness.send_replace(fitness);
         if !former.is_stuck() && fitness.is_stuck() {
             self.fell_behind.notify_waiters();
@@ -147,7 +144,11 @@ impl Diversion {
         // direction does not work yet.
         let mut fitness = self.watch();
         let reconnected = fitness.wait_for(|fitness| *fitness != Fitness::CutOff);
-        timeout(request_timeout, reconnected).await.map(drop).map_err(|_| error::timed_out())
+        timeout(request_timeout, reconnected).await.map(drop).map_err(|_| match method {
+            Method::KvRange | Method::KvRangeStream => error::timed_out(),
+            // This is etcd's status for a write that it has not proposed. Go's client retries it.
+            _ => error::deadline_exceeded(),
+        })
     }
 
     /// Waits for a step of a call that only reads, unless the member falls behind meanwhile.
@@ -192,19 +193,10 @@ impl Diversion {
     }
 
     /// Steers Go's client to another member in ways that its application does not see.
-    pub(crate) fn redirect(&self, method: Method, caller: &Caller, obstacle: Option<Obstacle>) {
-        let has_no_leader = obstacle == Some(Obstacle::NoLeader);
-        // Go's client logs in before each stream, which it cannot have done here.
-        if has_no_leader && method == Method::LeaseLeaseKeepAlive && caller.token.is_some() {
-            self.others_serve.store(true, Ordering::Relaxed);
-        }
-        // With two endpoints, round robin sends each successful login to the other member, and the
-        // keep-alive stream that follows it to this one. A new connection breaks that rhythm.
-        let risks_lease = has_no_leader
-            && matches!(method, Method::LeaseLeaseKeepAlive | Method::AuthAuthenticate);
+    pub(crate) fn redirect(&self, caller: &Caller, obstacle: Option<Obstacle>) {
         let is_drained = self.fitness() == Fitness::Drained
             && caller.connection.opened.elapsed() >= DRAINED_CONNECTION_AGE;
-        if risks_lease || is_drained {
+        if is_drained || caller.moves_streams && obstacle == Some(Obstacle::NoLeader) {
             self.dismiss(caller);
         }
     }
@@ -213,16 +205,11 @@ impl Diversion {
     /// calls and streams continue. Its round robin restarts at a random endpoint, so doing this
     /// after each failed call would bring more calls to this member.
     fn dismiss(&self, caller: &Caller) {
-        if caller.failover == Failover::NextEndpoint && self.may_dismiss(caller) {
+        // If the quorum is lost, a load balancer has no healthy member for a new connection.
+        let is_safe = self.fitness() != Fitness::CutOff || caller.moves_streams;
+        if caller.failover == Failover::NextEndpoint && is_safe {
             caller.connection.dismiss();
         }
-    }
-
-    /// If the quorum is lost, a load balancer has no healthy member for a new connection.
-    fn may_dismiss(&self, caller: &Caller) -> bool {
-        self.fitness() != Fitness::CutOff
-            || self.others_serve.load(Ordering::Relaxed)
-            || caller.moves_streams
     }
 
     fn record(&self, attempt: Attempt, caller: &Caller) -> Persistence {
@@ -238,28 +225,5 @@ impl Diversion {
     fn refusal(&self) -> Status {
         self.count.fetch_add(1, Ordering::Relaxed);
         error::diverted()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_client_keeps_its_connection_while_the_quorum_may_be_lost() {
-        for (fitness, token, has_opted_in, is_dismissed) in [
-            (Fitness::CutOff, None, false, false),
-            (Fitness::CutOff, None, true, true),
-            (Fitness::CutOff, Some("from another member"), false, true),
-            (Fitness::Behind, None, false, true),
-        ] {
-            let (diversion, mut caller) = (Diversion::default(), Caller::default());
-            caller.failover = Failover::NextEndpoint;
-            caller.token = token.map(Arc::from);
-            caller.moves_streams = has_opted_in;
-            diversion.set(fitness);
-            diversion.redirect(Method::LeaseLeaseKeepAlive, &caller, Some(Obstacle::NoLeader));
-            assert_eq!(diversion.may_dismiss(&caller), is_dismissed);
-        }
     }
 }

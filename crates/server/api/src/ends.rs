@@ -21,6 +21,8 @@ const LOOKS: u32 = 3;
 /// Decides when streams end. Checks for a leader as long as this or a clone exists.
 #[derive(Clone)]
 pub(crate) struct Ends {
+    /// How long watch streams continue after the member was asked to stop.
+    pub(crate) stop_delay: Option<Duration>,
     stopping: watch::Receiver<bool>,
     leader_lost: watch::Receiver<bool>,
     out_of_service: watch::Receiver<bool>,
@@ -67,7 +69,13 @@ impl Ends {
                 service.send_if_modified(|was_out| std::mem::replace(was_out, is_out) != is_out);
             }
         });
-        Self { stopping, leader_lost, out_of_service, _looking: Arc::new(Looking(looking)) }
+        Self {
+            stop_delay: None,
+            stopping,
+            leader_lost,
+            out_of_service,
+            _looking: Arc::new(Looking(looking)),
+        }
     }
 
     /// Whether the last check has ended the streams that require a leader.

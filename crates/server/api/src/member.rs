@@ -1,6 +1,7 @@
 //! What a member offers to its program: its services, its pages, and the hooks for front ends.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::http::HeaderMap;
@@ -37,6 +38,10 @@ use crate::users::Users;
 use crate::v2::MemberStore;
 use crate::watch::Watch;
 use crate::{activity, gate, http};
+
+/// As in etcd, a stopping member lets lock and election calls finish. The rest of the request
+/// timeout is left for deleting the keys of those that still wait.
+const LOCK_STOP_DELAY: Duration = Duration::from_secs(5);
 
 /// The API of a member. Cheap to clone.
 #[derive(Clone)]
@@ -194,6 +199,7 @@ impl Api {
         if origin == Origin::Locks {
             // Such a call may have written already, so its client must not repeat it.
             shared.diversion = Arc::default();
+            shared.ends.stop_delay = Some(LOCK_STOP_DELAY);
         }
         let shared = || shared.clone();
         Services::with_autopilot_of(Arc::new(Table {
@@ -224,7 +230,7 @@ impl Hooks for Shared {
     fn precheck(&self, method: Method, caller: &Caller, headers: &HeaderMap) -> Result<(), Status> {
         let obstacle = obstacle(self, method, caller);
         if self.diversion.concerns(caller) {
-            self.diversion.redirect(method, caller, obstacle);
+            self.diversion.redirect(caller, obstacle);
         }
         gate::admit(method, headers, obstacle)
     }

@@ -69,11 +69,18 @@ impl Watch {
     ) -> Result<Messages<WatchPiece>, Status> {
         let mut end = self.shared.ends.of(caller);
         let diverted = self.shared.diversion.end_of(Method::WatchWatch, caller);
+        let stop_delay = self.shared.ends.stop_delay;
         let end = async move {
-            tokio::select! {
+            let status = tokio::select! {
                 status = end.wait() => status,
                 status = diverted => status,
+            };
+            if let Some(delay) =
+                stop_delay.filter(|_| status.message() == error::stopped().message())
+            {
+                sleep(delay).await;
             }
+            status
         };
         let watching = Watching {
             service: self.shared.clone(),
