@@ -30,9 +30,8 @@ impl ApiServer {
         command.args(["--advertise-address=192.0.2.1", "--bind-address=127.0.0.1"]);
         // It logs a compacted watch only from this level on.
         command.arg("--vmodule=watcher=2");
-        for flag in ["--service-account-key-file", "--service-account-signing-key-file"] {
-            command.args([flag, &format!("{TLS}/root-key.pem")]);
-        }
+        command.arg(format!("--service-account-key-file={TLS}/root.pem"));
+        command.arg(format!("--service-account-signing-key-file={TLS}/root-key.pem"));
         let process = Process::spawn(&mut command, Some(Path::new("kube-apiserver.log")));
         wait_until_ready();
         let metrics = curl(&format!("{}/metrics", cluster.urls(&[member]))).expect("it serves");
