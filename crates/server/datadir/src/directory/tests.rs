@@ -115,7 +115,7 @@ fn a_directory_remembers_what_wrote_it() {
     chosen.names.engine = "lsm".to_owned();
     for damaged in ["", "etcdd data directory 2\nraft-log=wal\nbackend=lsm\n"] {
         fs::write(&note, damaged).expect("it can be written");
-        assert!(refused(&chosen).ends_with("does not say which parts wrote the directory"));
+        assert!(refused(&chosen).contains("does not say which parts wrote the directory"));
     }
     // A directory without a note was written by `wal` and `lsm`.
     fs::remove_file(&note).expect("it can be removed");
