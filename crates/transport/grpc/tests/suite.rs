@@ -193,14 +193,14 @@ fn lanes_leave_grpc_and_their_frames_stay_in_order() {
         let _peer = world.start(ClusterId(0xc1), PEER, heard.clone());
         own.set_peers(&peers);
         let (connections, mut sent) = (Arc::clone(&world.place(PEER).http_connections), Vec::new());
-        until("no connection speaks HTTP", || {
+        until("only the connection for requests and reverse frames speaks HTTP", || {
             for number in sent.len()..sent.len() + 5 * IN_FLIGHT {
                 let frame = Bytes::from(format!("{number:200}"));
                 own.send(PEER, Lane::Append, frame.clone());
                 sent.push((OWN, Lane::Append, frame));
                 heard.wait_until("frames arrive", |heard| heard.frames.len() + IN_FLIGHT > number);
             }
-            Arc::weak_count(&connections) == 0
+            Arc::weak_count(&connections) == 1
         });
         heard.wait_until("all frames have arrived in order", |heard| heard.frames == sent);
     }
