@@ -159,6 +159,20 @@ fn roll_back_sole_voter(has_learner: bool) {
 }
 
 #[test]
+fn an_emptied_sole_founder_is_not_repaired_once_it_has_stored_a_role() {
+    let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false", "--auto-repair"]);
+    cluster.grow(Joining::AsVoter);
+    cluster.grow(Joining::AsVoter);
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members[0].wipe();
+    cluster.members[0].start();
+    cluster.own_etcdctl().to(&cluster.endpoints()[..1]).run(&["role", "add", "kept"]);
+    cluster.start_these(&[1, 2]);
+    cluster.members[0].wait_for_log(&["has run as the only voter"]);
+    assert!(!cluster.members[0].wait_for_end().success());
+}
+
+#[test]
 fn the_leader_logs_a_snapshot_as_etcd_does() {
     let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
     let mut cluster = Cluster::start_with(3, &flags);

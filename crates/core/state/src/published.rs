@@ -77,6 +77,16 @@ impl Published {
             && self.cluster_version <= Some(OLDEST)
     }
 
+    /// Whether clients have stored anything: keys, leases, users, roles or limits.
+    #[must_use]
+    pub fn has_client_data(&self) -> bool {
+        self.snapshot.revision().0 > 1
+            || self.leases > 0
+            || self.auth.users().chain(self.auth.roles()).next().is_some()
+            || self.v2.is_used
+            || !self.limits.is_empty()
+    }
+
     /// Whether the keyspace is hashed as by releases up to 0.1.2, because they may be members.
     /// Beside etcd, its hash matters more.
     pub(crate) fn has_former_hash(&self) -> bool {

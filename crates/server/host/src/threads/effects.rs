@@ -171,16 +171,7 @@ impl Environment for Effects {
             Effect::ForeignHistory { leader, committed, seen } => {
                 return Err(StopReason::ForeignHistory { leader, committed, seen });
             }
-            // No key was ever written, so a repair is safe.
-            Effect::RivalLeader { leader }
-                if self.latest.published().snapshot.revision().0 <= 1 =>
-            {
-                return Err(StopReason::Emptied {
-                    own: self.latest.identity.node,
-                    witness: leader,
-                });
-            }
-            Effect::RivalLeader { leader } => return Err(StopReason::RivalLeader { leader }),
+            Effect::RivalLeader { leader } => return Err(self.yield_to_rival(leader)),
             Effect::Outdated { leader, index } => {
                 return Err(StopReason::LostAcknowledgedEntries { leader, index });
             }
@@ -307,6 +298,17 @@ impl Context<StopReason> for Effects {
 }
 
 impl Effects {
+    /// A founder that was emptied may be repaired, unless it has acknowledged a write since.
+    fn yield_to_rival(&self, leader: NodeId) -> StopReason {
+        // A write is published before it is acknowledged, so the check misses none after this.
+        self.queues.waiters.close(|| Err(Error::Stopped));
+        if self.latest.published().has_client_data() {
+            StopReason::RivalLeader { leader }
+        } else {
+            StopReason::Emptied { own: self.latest.identity.node, witness: leader }
+        }
+    }
+
     /// Gives work to the node from a thread that serves sockets. If the node's owner is idle, this
     /// thread does the work.
     ///
