@@ -71,6 +71,8 @@ pub(crate) struct Scripted {
     /// The revision with which permission checks are answered.
     pub(crate) revision: AtomicI64,
     pub(crate) denies: AtomicBool,
+    /// Whether the next permission check times out.
+    pub(crate) times_out: AtomicBool,
     pub(crate) ranges: Calls<(), pb::RangeResponse>,
     pub(crate) puts: Calls<(), pb::PutResponse>,
     pub(crate) watches: Calls<pb::WatchRequest, pb::WatchResponse>,
@@ -105,7 +107,9 @@ impl Kv for Scripted {
     }
 
     async fn txn(&self, _: &Caller, _: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        if self.denies.load(Ordering::Relaxed) {
+        if self.times_out.swap(false, Ordering::Relaxed) {
+            Err(Status::unavailable("etcdserver: request timed out"))
+        } else if self.denies.load(Ordering::Relaxed) {
             Err(status(Reason::PermissionDenied))
         } else {
             let header = header(self.revision.load(Ordering::Relaxed));

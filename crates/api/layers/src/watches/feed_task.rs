@@ -17,6 +17,7 @@ use services::{Caller, Code, Messages, Services, Status};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
+use tracing::debug;
 
 use super::batch::EventBatch;
 use super::ring::{EventRing, FeedEnd};
@@ -75,7 +76,10 @@ impl FeedTask {
                 Err(end) => (end, self.opened.is_none()),
             };
             match end {
-                Interruption::Unavailable(_) if may_resume => sleep(RESUME_PAUSE).await,
+                Interruption::Unavailable(status) if may_resume => {
+                    debug!("error" = status.message(), "resuming an upstream watcher");
+                    sleep(RESUME_PAUSE).await;
+                }
                 Interruption::Unavailable(status) => break FeedEnd::Broken(status),
                 Interruption::Final(end) => break end,
             }

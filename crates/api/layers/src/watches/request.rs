@@ -1,5 +1,6 @@
 //! The part of a client's request that needs the upstream.
 
+use std::mem;
 use std::sync::Arc;
 
 use proto::Reason;
@@ -7,6 +8,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest};
 use services::{Caller, Code, Status, refusal, status};
 use tokio::time::sleep;
+use tracing::warn;
 
 use super::batch::ClientWatcher;
 use super::feed::{Feed, Feeds, Start};
@@ -45,10 +47,14 @@ pub(super) async fn check(
 ) -> Result<ResponseHeader, Status> {
     let (key, range_end) = (range.key.clone(), range.end.clone());
     let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
+    let mut is_first = true;
     loop {
         match check_read(&*feeds.upstream.kv, caller, request.clone()).await {
             // An error would end the stream, and with it the client's other watchers.
             Err(status) if status.code() == Code::Unavailable && !caller.requires_leader => {
+                if mem::take(&mut is_first) {
+                    warn!("error" = status.message(), "a watch request waits for the cluster");
+                }
                 sleep(RESUME_PAUSE).await;
             }
             checked => return checked,

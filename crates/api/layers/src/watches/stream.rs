@@ -14,6 +14,7 @@ use proto::spliced::WatchResponse;
 use services::refusal::{DUPLICATE_ID, NO_WATCHER};
 use services::{Caller, Messages, Status, WatchPiece};
 use tokio::time::{Sleep, sleep};
+use tracing::debug;
 
 use super::batch::envelope;
 use super::feed::Feeds;
@@ -163,7 +164,10 @@ impl ClientStream {
                 match header {
                     Ok(header) => watchers.learn(header),
                     // A member also answers without a leader or a valid token.
-                    Err(_) => watchers.learn_from_feeds(),
+                    Err(status) => {
+                        debug!("error" = status.message(), "reporting the last known progress");
+                        watchers.learn_from_feeds();
+                    }
                 }
                 ProgressStep::Holding(Box::pin(sleep(HOLD)))
             }

@@ -158,6 +158,17 @@ async fn a_new_watcher_is_checked_and_gets_no_earlier_write() {
 }
 
 #[tokio::test]
+async fn the_check_of_a_new_watcher_is_retried_and_the_stream_continues() {
+    let (upstream, services) = merged();
+    let mut client = Client::new(&services).await;
+    let _feed = client.open(&upstream, of("a"), 0).await;
+    upstream.times_out.store(true, Ordering::Relaxed);
+    let response = client.join(of("a")).await;
+    assert!(response.created && !response.canceled);
+    assert!(!upstream.times_out.load(Ordering::Relaxed));
+}
+
+#[tokio::test]
 async fn a_watcher_from_the_past_joins_the_others() {
     let (upstream, services) = merged();
     let (mut one, mut past) = (Client::new(&services).await, Client::new(&services).await);
