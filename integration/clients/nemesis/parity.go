@@ -221,13 +221,15 @@ func (a application) awaitChange(change clientv3.Op, wait func() error) func() {
 func (a application) holdSession(ttl int) func() {
 	began := time.Now()
 	session := must(concurrency.NewSession(a.client, concurrency.WithTTL(ttl), concurrency.WithContext(a.ctx)))
+	// The report of a lost session has the time of the loss.
+	var once sync.Once
+	report := func(err error) { once.Do(func() { a.report(began, err) }) }
+	go func() {
+		<-session.Done()
+		report(errors.New("the session has ended"))
+	}()
 	return func() {
-		select {
-		case <-session.Done():
-			a.report(began, errors.New("the session has ended"))
-		default:
-			_, err := a.admin.KeepAliveOnce(context.Background(), session.Lease())
-			a.report(began, err)
-		}
+		_, err := a.admin.KeepAliveOnce(context.Background(), session.Lease())
+		report(err)
 	}
 }

@@ -4,7 +4,10 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::thread;
 
-use integration::{Cluster, Consistency, Load, PATIENCE, Server, eventually};
+use integration::{Client, Cluster, Consistency, Load, PATIENCE, Server, eventually};
+use prost::Message;
+use proto::etcdserverpb::DeleteRangeRequest;
+use proto::v3lockpb::LockRequest;
 use rustix::process::Signal;
 
 #[test]
@@ -25,6 +28,28 @@ fn a_member_exits_cleanly_on_a_signal() {
         assert!(matches!(kept, Ok(Some(_))), "{kept:?}");
     }
     println!("a member exits cleanly on SIGTERM and SIGINT, and keeps its data");
+}
+
+#[test]
+fn a_lock_call_can_finish_while_its_member_stops() {
+    let mut cluster = Cluster::start(3);
+    cluster.make_leader(0);
+    let mut holder = cluster.members[0].client();
+    holder.put("lock/holder", "").expect("put");
+    let mut waiter = Client::with_timeout(cluster.endpoints()[1..2].to_vec(), PATIENCE);
+    let lock = LockRequest { name: "lock".into(), lease: 0 }.encode_to_vec();
+    let waiting = thread::spawn(move || waiter.send("/v3lockpb.Lock/Lock", &lock));
+    eventually(PATIENCE, "the waiter's key", || {
+        match holder.prefix("lock/", Consistency::Linearizable) {
+            Ok((_, keys)) if keys.len() == 2 => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    cluster.members[1].process().terminate();
+    cluster.members[1].wait_for_log(&["closing etcd server"]);
+    let unlock = DeleteRangeRequest { key: "lock/holder".into(), ..Default::default() };
+    holder.send("/etcdserverpb.KV/DeleteRange", &unlock.encode_to_vec()).expect("delete");
+    waiting.join().expect("no panic").expect("the waiter gets the lock");
 }
 
 #[test]
