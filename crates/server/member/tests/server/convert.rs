@@ -298,7 +298,7 @@ async fn a_refused_conversion_changes_no_file() {
     let nothing = Conversion { data_dir: seat.folder.path().join("nothing"), ..usual() };
     assert!(refused(&nothing).ends_with("holds no data"));
     let elsewhere = Conversion { wal_dir: Some(seat.folder.path().join("wal")), ..usual() };
-    assert!(refused(&elsewhere).ends_with("set --wal-dir to that"));
+    assert!(refused(&elsewhere).contains("set --wal-dir to that; etcdutl snapshot salvage"));
 }
 
 /// The flag names the log's directory. After the conversion the log is in the data directory.

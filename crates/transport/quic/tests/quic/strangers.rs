@@ -256,7 +256,8 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
             heard.frames == [(TWO, Lane::Heartbeat, Bytes::from_static(b"beat"))]
         });
     });
-    assert!(world.one.connected(TWO).is_none(), "no member listens at the client's URL");
+    // No member listens at the client's URL, so its own connection was the only link.
+    harness::until("the link ends", || world.one.connected(TWO).is_none());
 }
 
 #[test]
