@@ -1,6 +1,7 @@
 //! The trait that every journal implements, and its errors.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 use units::{ClusterId, Index, NodeId, Term};
@@ -94,6 +95,15 @@ pub trait Journal: Send {
     /// A fault of the engine.
     fn held_transactions(&mut self) -> Result<u64, Fault> {
         Ok(0)
+    }
+
+    /// The names of some other clusters in the same engine.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    fn other_clusters(&mut self) -> Result<Vec<String>, Fault> {
+        Ok(Vec::new())
     }
 
     /// Reports that no call is expected soon. A part closes its connection, because an engine has

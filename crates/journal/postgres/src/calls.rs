@@ -244,6 +244,14 @@ impl Journal for Postgres {
         Ok(held.unwrap_or_default().max(0).unsigned_abs())
     }
 
+    fn other_clusters(&mut self) -> Result<Vec<String>, Fault> {
+        // The limit keeps a log line readable.
+        const OTHERS: &str = "SELECT ARRAY(SELECT name FROM etcdd_heads WHERE name <> $1 \
+            ORDER BY name LIMIT 20) AS names";
+        let row = self.query(OTHERS, &Arguments::default())?;
+        Ok(row.map(|row| rows::column(&row, "names")).transpose()?.unwrap_or_default())
+    }
+
     fn rest(&mut self) {
         if let Some((session, _)) = self.session.take() {
             session.close();

@@ -97,6 +97,14 @@ fn a_member_that_only_joins_creates_nothing_in_an_empty_database() {
 }
 
 #[test]
+fn a_mistyped_cluster_name_gets_a_warning_with_the_other_names() {
+    let database = Postgres::start();
+    let start = |flag| Cluster::start_journaled(&database.url(), 1, &[flag]);
+    drop(start("--journal-cluster=production"));
+    start("--journal-cluster=prodution").members[0].wait_for_log(&["other-clusters", "production"]);
+}
+
+#[test]
 fn a_member_that_no_other_reaches_names_its_peer_url() {
     let database = Postgres::start();
     let mut cluster = Cluster::prepare_journaled(&database.url(), 2, &QUICK);

@@ -4,7 +4,7 @@ use ::journal::{Fault, Journal};
 use config::Error;
 use datadir::random_id;
 use lifecycle::Event;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 use units::ClusterId;
 
 use crate::plan::{Plan, detached};
@@ -17,6 +17,14 @@ pub(super) async fn create_cluster(plan: &Plan) -> Result<Event, Error> {
     call(plan, |journal| match journal.create(ClusterId(random_id()), None) {
         Ok(head) => {
             info!("cluster-id" = %head.cluster, "created the cluster in the journal");
+            let others = journal.other_clusters()?;
+            if !others.is_empty() {
+                warn!(
+                    "other-clusters" = ?others,
+                    "created an empty cluster in a database that has others; if you meant one of \
+                     them, correct --journal-cluster"
+                );
+            }
             Ok(Some(head.cluster))
         }
         Err(::journal::Error::Fenced) => {
