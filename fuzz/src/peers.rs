@@ -4,6 +4,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use node::{Intake, frame};
 use proto::raftpb::MessageType;
+use recovery::{Timeline, TimelineGate};
 use state::open::{V2Content, read_store, write_store};
 use state::{Members, Version};
 use transport_quic::fuzzing::rewritten_introduction;
@@ -139,4 +140,25 @@ fn check_frames(frames: &[Bytes]) -> bool {
 
 fn check_answer(answer: Answer) {
     assert_eq!(Answer::from_wire(&answer.clone().into_wire()), Some(answer));
+}
+
+/// The text form of a timeline.
+pub(crate) fn timeline(random: &mut Rng) -> Vec<u8> {
+    let mut text = format!("{:x}", random.u8(..4));
+    for _ in 0..random.u8(..4) {
+        text += &format!(",{:x}@{}", random.u8(..4), random.i64(..));
+        text.extend(random.bool().then(|| format!("+{}", random.u64(..))));
+    }
+    text.into_bytes()
+}
+
+/// A timeline survives being written and read, and both sides agree on whether it conflicts.
+pub(crate) fn check_timeline(input: &[u8]) -> bool {
+    let own: Timeline = "2,1@5+7".parse().expect("it is valid");
+    let Ok(Ok(other)) = str::from_utf8(input).map(str::parse::<Timeline>) else { return false };
+    assert_eq!(other.to_string().parse().as_ref(), Ok(&other));
+    let message = [&[1], TimelineGate::new(&other).tag()].concat();
+    assert_eq!(TimelineGate::new(&own).admits(&message), !other.compare(&own).differs());
+    assert!(other.writes_since_fork(&own, 1) <= other.writes_since_fork(&own, i64::MAX));
+    true
 }

@@ -204,7 +204,7 @@ impl Tools {
         let _alone = alone.and_then(|file| file.lock().map(|()| file)).expect("a file is locked");
         let root = self.root.join(format!("etcdd-{commit}"));
         let server = root.join("target/debug/etcdd");
-        if !server.exists() {
+        if !server.exists() || !server.with_file_name("etcdctl").exists() {
             let source = root.join("source");
             // An earlier attempt may have been interrupted.
             drop(fs::remove_dir_all(&source));
@@ -227,7 +227,7 @@ impl Tools {
             // the same files, and Cargo would link old code into the next build of the workspace.
             cargo.args(["--config", "profile.dev.debug-assertions=false"]);
             cargo.args(["--config", "profile.dev.package.'*'.debug-assertions=true"]);
-            finish(cargo.args(["build", "--locked", "--bin", "etcdd"]));
+            finish(cargo.args(["build", "--locked", "--bin=etcdd", "--bin=etcdctl"]));
         }
         server
     }

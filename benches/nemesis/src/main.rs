@@ -151,7 +151,7 @@ fn main() -> io::Result<ExitCode> {
     }
     if options.seeds.iter().any(|seed| options.draw(*seed).0.kind == Kind::BesideRelease) {
         // The newest release with a lower command level, so that `upgrade finish` has an effect.
-        fs::copy(Server::of_release(Release::V0_1_2).path, programs.path().join("release"))?;
+        fs::copy(Server::of_release(Release::V0_1_3).path, programs.path().join("release"))?;
     }
     Ok(Campaign { options, programs, totals: Mutex::default() }.run())
 }

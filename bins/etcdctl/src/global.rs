@@ -118,7 +118,10 @@ impl Settings {
         let mut files = Vec::new();
         let mut flags = Vec::new();
         match &self.offline {
-            Some(Offline::Snapshot(path)) => files.push(("snapshot", path)),
+            Some(Offline::Snapshot { path, identity_file }) => {
+                files.push(("snapshot", path));
+                files.extend(identity_file.iter().map(|path| ("identity-file", path)));
+            }
             Some(Offline::Directory { path, wal_dir }) => {
                 files.push(("data-dir", path));
                 files.extend(wal_dir.iter().map(|path| ("wal-dir", path)));

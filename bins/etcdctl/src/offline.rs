@@ -7,9 +7,9 @@
 //! As global flags, they would let `etcdctl snapshot restore --data-dir` in an old script print
 //! help and succeed.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use backup::{RestorePoint, Store};
+use backup::{Identities, RestoreOptions, RestorePoint, Store};
 use client::Client;
 use tokio::runtime::Runtime;
 
@@ -18,11 +18,15 @@ use crate::features::{BACKUP, FILES};
 use crate::flags::{Flag, FlagType, Parsed};
 use crate::signals;
 
-pub(crate) static FLAGS: [Flag; 3] = [
+pub(crate) static FLAGS: [Flag; 4] = [
     Flag::new("data-dir", FlagType::String, "read a stopped member's directory, not a cluster"),
+    IDENTITY,
     Flag::new("snapshot", FlagType::String, "read a snapshot file or a folder of backups"),
     Flag::new("wal-dir", FlagType::String, "directory of the raft log, if not in --data-dir"),
 ];
+
+pub(crate) const IDENTITY: Flag =
+    Flag::new("identity-file", FlagType::String, "file with the age key of encrypted backups");
 
 /// The flags that name a source of keys. Those of files come first.
 const SOURCES: [&str; 4] = ["snapshot", "data-dir", "endpoints", "discovery-srv"];
@@ -37,7 +41,7 @@ const UNKNOWN_TTL_S: i64 = 60;
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Offline {
     Directory { path: PathBuf, wal_dir: Option<PathBuf> },
-    Snapshot(PathBuf),
+    Snapshot { path: PathBuf, identity_file: Option<PathBuf> },
 }
 
 impl Offline {
@@ -72,12 +76,18 @@ impl Offline {
             path => Ok(PathBuf::from(path)),
         };
         let (path, wal_dir) = (path_of(flag)?, log.map(path_of).transpose()?);
-        Ok(Some(if is_snapshot { Self::Snapshot(path) } else { Self::Directory { path, wal_dir } }))
+        let identity_file = Some(IDENTITY.name.to_owned()).filter(|name| flags.given(name));
+        let identity_file = identity_file.map(path_of).transpose()?;
+        Ok(Some(if is_snapshot {
+            Self::Snapshot { path, identity_file }
+        } else {
+            Self::Directory { path, wal_dir }
+        }))
     }
 
     /// The path, for messages.
     pub(crate) fn name(&self) -> String {
-        let (Self::Directory { path, .. } | Self::Snapshot(path)) = self;
+        let (Self::Directory { path, .. } | Self::Snapshot { path, .. }) = self;
         path.display().to_string()
     }
 
@@ -93,17 +103,24 @@ impl Offline {
         let services = match self {
             Self::Directory { path, wal_dir: None } => files::directory(path)?,
             Self::Directory { path, wal_dir: Some(log) } => files::directory_with_log(path, log)?,
-            Self::Snapshot(path) if path.is_dir() && BACKUP.is_on => {
+            Self::Snapshot { path, identity_file } if path.is_dir() && BACKUP.is_on => {
                 let folder = tempfile::tempdir()?;
                 let (store, file) = (Store::directory(path.clone()), folder.path().join("newest"));
-                let restoring = backup::restore(&store, RestorePoint::Newest, &file, UNKNOWN_TTL_S);
-                runtime.block_on(restoring)?;
+                let identities = identity_file.as_deref().map(Identities::read).transpose()?;
+                let store = store.with_identities(identities.unwrap_or_default());
+                let mut options = RestoreOptions::new(RestorePoint::Newest, UNKNOWN_TTL_S);
+                options.hash_check = Some((&has_hash, "--skip-hash-check to `backup restore`"));
+                runtime.block_on(backup::restore(&store, &file, options))?;
                 files::snapshot(&file)?
             }
-            Self::Snapshot(path) => files::snapshot(path)?,
+            Self::Snapshot { path, .. } => files::snapshot(path)?,
         };
         Ok(Client::over(services).with_timeout(None))
     }
+}
+
+pub(crate) fn has_hash(file: &Path, hash: u32) -> Result<bool, String> {
+    files::has_hash(file, hash).map_err(|error| error.to_string())
 }
 
 /// Adds the reason to the failure of a command that has rejected one of these flags.
@@ -114,6 +131,7 @@ pub(crate) fn with_reason(mut failure: Failure) -> Failure {
         && let Some(message) = &mut failure.message
         && let Some(name) = message.strip_prefix("unknown flag: --")
         && FLAGS.iter().any(|flag| flag.name == name)
+        && name != IDENTITY.name
     {
         message.push_str(
             "\nSnapshots and data directories are read-only. Only get, du, tree, export, diff \

@@ -28,7 +28,7 @@ static FLAGS: [Flag; 2] = [
 
 static GROUPS: [(&str, &[Command]); 2] = [("Data directories:", &DATA), ("Other commands:", &OWN)];
 
-static DATA: [Command; 6] = [
+static DATA: [Command; 7] = [
     Command::new(
         "cleanup",
         "",
@@ -59,6 +59,15 @@ static DATA: [Command; 6] = [
         "Saves, checks and restores snapshots.",
         &[("Commands:", &SNAPSHOT)],
     ),
+    Command::new(
+        "unfence",
+        "",
+        "Lets a member start although its cluster was restored or forced elsewhere.\n\n\
+         Stop the members of the newer timeline first, or both will accept writes.\n\n\
+         Example: etcdutl unfence --data-dir default.etcd",
+        upkeep::unfence,
+    )
+    .flags(&upkeep::DEFRAG_FLAGS),
 ];
 
 static SNAPSHOT: [Command; 4] = [

@@ -39,6 +39,21 @@ pub(crate) fn cleanup(call: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
+pub(crate) fn unfence(call: &Parsed) -> Result<(), Failure> {
+    if !call.arguments.is_empty() {
+        return Err(Failure::arguments("unfence command takes no arguments, only flags"));
+    }
+    require(call, &["data-dir"])?;
+    let root = call.string("data-dir");
+    let files = datadir::RecoveryFiles::at(Path::new(root));
+    let mut record = files.timeline()?;
+    let not_fenced = || Failure::new(Exit::Error, format!("{root} has no fenced member"));
+    let successor = record.unfence().ok_or_else(not_fenced)?;
+    files.set_timeline(&record)?;
+    log("lifted the fence", &[("data-dir", root), ("ignored-timeline", &successor.to_string())]);
+    Ok(())
+}
+
 pub(crate) fn defrag(call: &Parsed) -> Result<(), Failure> {
     require(call, &["data-dir"])?;
     let root = call.string("data-dir");

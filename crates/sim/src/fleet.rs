@@ -11,6 +11,7 @@ use lifecycle::{
     Next, Origin, RepairNote, StopReason,
 };
 use raftlog::Identity;
+use recovery::Timeline;
 use state::Member;
 use units::{ClusterId, HardState, Index, NodeId, Position, Term, Time};
 
@@ -319,7 +320,12 @@ impl Fleet<'_> {
             let presence = self.presence(other).filter(|_| self.reaches(at, other));
             (other.to_string(), presence.ok_or_else(|| "timed out".into()))
         });
-        Canvass { urls: vec![at.to_string()], founders, answers: answers.collect() }
+        Canvass {
+            urls: vec![at.to_string()],
+            timeline: Timeline::default(),
+            founders,
+            answers: answers.collect(),
+        }
     }
 
     fn presence(&self, at: usize) -> Option<Presence> {

@@ -43,6 +43,7 @@
 //! With [`Options::autopilot`], the leader chooses the voters (`world/steering.rs`). An operator
 //! only provides machines and states wishes (`nemesis/autopilot.rs`). The members of a world have
 //! fixed IDs, so each such run also plays the autopilot's starts in a simpler model (`fleet.rs`).
+//! Each run also plays restores, forced clusters and backups in such a model (`disasters.rs`).
 //!
 //! # Invariants
 //!
@@ -107,6 +108,7 @@
 
 mod checks;
 mod clock;
+mod disasters;
 mod disk;
 mod engine;
 mod fleet;

@@ -1,6 +1,8 @@
 //! Clusters that look after themselves.
 
 mod backups;
+mod chains;
+mod disasters;
 mod machines;
 mod members;
 mod released;

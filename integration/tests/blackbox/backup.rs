@@ -297,11 +297,9 @@ fn histories_are_not_mixed() {
     rewrite(&mut site, "put b 2; put c 2; compaction 2", 20);
     save_new(&site);
     assert_eq!(site.backup("restore out --rev=4")[0]["number"], 3);
-    // This restore is hidden from `save`, because the last key is equal and the hashes are not
-    // comparable. `verify` finds it.
+    // Only the timeline shows this restore: the last key is equal, and hashes are not comparable.
     rewrite(&mut site, "put b 3; put c 2; compaction 3", 30);
-    site.save("changes");
-    site.refuses("verify", "backup 4 differs from the cluster");
+    save_new(&site);
 
     let mut other = Site::start();
     other.target = site.path("backups");
@@ -339,7 +337,7 @@ fn retention_deletes_whole_chains() {
     let newest = site.backup("list")[4]["file"].as_str().map(|name| format!("backups/{name}"));
     let newest = site.path(&newest.expect("a backup has a file"));
     let sound = fs::read(&newest).expect("read");
-    fs::write(&newest, &sound[1..]).expect("written");
+    fs::write(&newest, [&[!sound[0]], &sound[1..]].concat()).expect("written");
     site.refuses("prune --keep=1", "nothing is deleted");
     fs::write(&newest, sound).expect("written");
     site.backup("prune --keep=2");

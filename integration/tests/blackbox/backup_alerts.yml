@@ -18,9 +18,15 @@ tests:
       - { series: 'etcdd_backup_age_seconds{job="none",instance="a"}', values: 0+60x40 }
       - { series: 'etcdd_backup_exists{job="none",instance="a"}', values: 0+0x40 }
       - { series: 'etcdd_backup_interval_seconds{job="none",instance="a"}', values: 300+0x40 }
+      - { series: 'etcdd_backup_chain_broken{job="good",instance="a"}', values: 0+0x40 }
+      - { series: 'etcdd_backup_chain_broken{job="broken",instance="a"}', values: 1+0x40 }
+      - { series: 'etcdd_timeline_conflicts{job="good",instance="a"}', values: 0+0x40 }
+      - { series: 'etcdd_timeline_conflicts{job="split",instance="a"}', values: 2+0x40 }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 40m
         exp_samples:
           - { labels: '{alertname="etcddBackupOld",job="old"}', value: 1 }
           - { labels: '{alertname="etcddBackupMissing",job="none"}', value: 1 }
+          - { labels: '{alertname="etcddBackupChainBroken",job="broken"}', value: 1 }
+          - { labels: '{alertname="etcddSplitBrain",job="split"}', value: 1 }

@@ -77,7 +77,7 @@ impl Report {
 
     /// Checks that the summary or the evidence of a finding contains a text.
     #[track_caller]
-    fn check_mentions(&self, pattern: &str, text: &str) {
+    pub(crate) fn check_mentions(&self, pattern: &str, text: &str) {
         let finding = self.finding(pattern);
         let said = format!("{} {}", finding["summary"], finding["evidence"]);
         assert!(said.contains(text), "no {text:?} in {finding:#}");

@@ -111,8 +111,9 @@ fn a_member_keeps_its_data_if_the_others_have_founded_the_cluster_again() {
     for round in 0..8 {
         cluster.make_leader(1 + round % 2);
     }
-    cluster.members[0].fail_to_start(&["fatal", "this member's data is unchanged"]);
-    cluster.members[1..].iter_mut().for_each(Member::kill);
+    cluster.members[0].spawn();
+    cluster.members[0].wait_for_log(&[crate::timelines::CONFLICT]);
+    cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[0].add_flag("--force-new-cluster".to_owned());
     cluster.members[0].start();
     check_has(&cluster.members[0], "kept 19");

@@ -64,6 +64,7 @@ mod stale_logs;
 mod startup;
 mod tcp_gateway;
 mod tenants;
+mod timelines;
 mod traces;
 mod turns;
 mod upgrade;

@@ -22,7 +22,8 @@ const STEPS: [&str; 4] =
 pub(crate) fn restored(values: [usize; 3], flags: &[&str]) -> Cluster {
     let cluster = Cluster::prepare(Server::under_test(), 3, flags);
     let file = |value| format!("{}/{value}.db", cluster.path().display());
-    let origin = Cluster::start(1);
+    // The snapshots of etcd have no timeline, which would keep these members apart.
+    let origin = Cluster::start_genuine("3.7", 1, &[]);
     for value in 0..3 {
         etcdctl(&origin, 0).run(&["put", "key", &value.to_string()]);
         etcdctl(&origin, 0).run(&["snapshot", "save", &file(value)]);
@@ -149,6 +150,8 @@ fn a_history_of_a_lower_term_is_refused_for_good() {
         member.terminate();
     }
     member.remove_flags("--force-new-cluster");
+    // Without a timeline, only the terms show the other history.
+    fs::remove_file(member.data_dir.join("member/timeline.json")).expect("it exists");
     fs::remove_dir_all(&engine).expect("it exists");
     cluster.start_these(&[1, 2]);
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 4);

@@ -23,20 +23,9 @@ fn a_cluster_of_release_0_1_2_is_upgraded_under_load() {
     upgrade(Release::V0_1_2);
 }
 
-/// Both releases have the same command level, so there is nothing to finish.
 #[test]
 fn a_cluster_of_release_0_1_3_is_upgraded_under_load() {
-    let (former, present) = (Server::of_release(Release::V0_1_3), Server::under_test());
-    let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
-    let load = Load::start("load", cluster.endpoints(), 4);
-    load.wait_for_more(WRITES);
-    let killed = cluster.kill_leader();
-    cluster.members[killed].replace_program(present);
-    cluster.members[killed].start();
-    roll_through([present, &former, present], &mut cluster, &load);
-    let status = cluster.own_etcdctl().run(&["upgrade", "status"]);
-    assert!(status.contains("next: nothing"), "{status}");
-    cluster.check_only_writes(&load.finish());
+    upgrade(Release::V0_1_3);
 }
 
 /// Restarts all members with each of these servers in turn. Each member leads before its restart.
@@ -83,7 +72,7 @@ fn upgrade(release: Release) {
         status.contains("waiting: ") && status.contains("next: `etcdctl upgrade finish`"),
         "{status}"
     );
-    if release != Release::V0_1_2 {
+    if matches!(release, Release::V0_1_0 | Release::V0_1_1) {
         etcdctl.wait_for_refusal(&["quota", "set", "a", "--keys=1"], "etcdctl upgrade finish");
     }
     roll_through([&former, present], &mut cluster, &load);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use backup::{
-    BucketOptions, Identities, Manifest, Recipients, RestorePoint, Retention, SaveOptions, Store,
+    BucketOptions, Identities, Manifest, Recipients, RestoreOptions, RestorePoint, Retention,
+    SaveOptions, Store,
 };
 use go::{format_size, quote};
 use serde_json::json;
@@ -12,7 +13,9 @@ use tools::inspect::LEASE_TTL_MAX_S;
 use crate::call::Call;
 use crate::commands::{path, text};
 use crate::failure::{Exit, Failure, write_out};
+use crate::features::FILES;
 use crate::flags::{Flag, FlagType};
+use crate::offline::{IDENTITY, has_hash};
 use crate::print::Format;
 use crate::progress::Progress;
 use crate::signals::until_signal;
@@ -38,18 +41,17 @@ pub(crate) static SAVE_FLAGS: [Flag; 6] = [
     NEW_CLUSTER,
 ];
 pub(crate) static PRUNE_FLAGS: [Flag; 3] = [KEEP, KEEP_FOR, NEW_CLUSTER];
-pub(crate) static RESTORE_FLAGS: [Flag; 5] = [
+pub(crate) static RESTORE_FLAGS: [Flag; 6] = [
     IDENTITY,
     Flag::new("lease-ttl", FlagType::Int, "TTL in seconds for leases whose own TTL is unknown")
         .default("60"),
     NUMBER,
     REVISION,
+    Flag::new("skip-hash-check", FlagType::Bool, "accept a state that lacks the recorded HashKV"),
     TIME,
 ];
 pub(crate) static VERIFY_FLAGS: [Flag; 4] = [IDENTITY, NUMBER, REVISION, TIME];
 
-const IDENTITY: Flag =
-    Flag::new("identity-file", FlagType::String, "file with the age key of encrypted backups");
 const KEEP: Flag =
     Flag::new("keep", FlagType::Int, "keep this many full backups with their changes");
 const KEEP_FOR: Flag = Flag::new("keep-for", FlagType::Period, "keep the backups of this period");
@@ -64,11 +66,8 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     let (store, retention) = (only_store(call, "save")?, retention(call)?);
     let flags = &call.flags;
     let full_every = if flags.bool("full") { Duration::ZERO } else { flags.duration("full-every") };
-    let options = SaveOptions {
-        full_every,
-        allow_new_cluster: flags.bool("new-cluster"),
-        is_unattended: false,
-    };
+    let options =
+        SaveOptions { full_every, allow_new_cluster: flags.bool("new-cluster"), scheduled: None };
     if flags.given("encrypt-to") && flags.strings("encrypt-to").is_empty() {
         return Err(Failure::arguments("--encrypt-to must name a recipient"));
     }
@@ -115,7 +114,13 @@ pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
         return Err(Failure::arguments(format!("--lease-ttl must be 1 to {LEASE_TTL_MAX_S}")));
     }
     let store = with_identities(call, store(call, target)?)?;
-    let restored = run(call, backup::restore(&store, moment(call)?, path(file), ttl_s))?;
+    let mut options = RestoreOptions::new(moment(call)?, ttl_s);
+    if !FILES.is_on {
+        eprintln!("Warning: the hash is not verified, because this build lacks the files feature");
+    } else if !call.flags.bool("skip-hash-check") {
+        options.hash_check = Some((&has_hash, "--skip-hash-check"));
+    }
+    let restored = run(call, backup::restore(&store, path(file), options))?;
     let (number, revision) = (restored.backup.number, restored.revision);
     let unknown = restored.unknown_leases;
     if unknown > 0 {
@@ -216,7 +221,12 @@ fn retention(call: &Call) -> Result<Option<Retention>, Failure> {
     }
     let is_wanted = chains.is_some() || !period.is_zero();
     let allow_new_cluster = call.flags.bool("new-cluster");
-    Ok(is_wanted.then_some(Retention { chains: chains.unwrap_or(1), period, allow_new_cluster }))
+    Ok(is_wanted.then_some(Retention {
+        chains: chains.unwrap_or(1),
+        period,
+        allow_new_cluster,
+        clock: None,
+    }))
 }
 
 fn moment(call: &Call) -> Result<RestorePoint, Failure> {

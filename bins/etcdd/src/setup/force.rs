@@ -48,6 +48,12 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         Ok(())
     });
     invited.await.map_err(|status| status.message().to_owned())?;
+    if member.handle().published().timeline().is_unknown() {
+        eprintln!(
+            "Warning: this cluster has not run `etcdctl upgrade finish`, so other machines that \
+             still run will set their data aside; stop them if they may have newer writes"
+        );
+    }
     member.stop().await.map_err(|error| error.to_string())?;
     say("This member is the only voter. The others join when their data directories are empty.")
 }

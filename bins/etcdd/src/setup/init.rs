@@ -5,13 +5,13 @@
 //! founders, so its member never founds another cluster after a lost disk.
 
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use autopilot::{Heritage, Pilot, VOTERS_MAX, backups, enrolment};
 use backup::Manifest;
 use client::{Client, Reason};
 use cmdline::flags::{Flag, FlagType};
-use member::{BackupConfig, Config, Member};
+use member::{BackupConfig, Config, Member, RestoreConfig};
 use pki::{Authorities, Authority, Credential};
 use proto::autopilotpb::TokenCreateRequest;
 use services::{Autopilot, Caller};
@@ -19,7 +19,7 @@ use services::{Autopilot, Caller};
 use super::launch::{self, quoted};
 use super::site::{self, MemberFlags, Site, say};
 
-pub(super) static FLAGS: [Flag; 12] = [
+pub(super) static FLAGS: [Flag; 16] = [
     site::ADDRESS,
     Flag::new("authority-cert", FlagType::String, "PEM file of an existing authority for clients"),
     Flag::new("authority-key", FlagType::String, "PEM file with its key"),
@@ -31,13 +31,17 @@ pub(super) static FLAGS: [Flag; 12] = [
         "file with the age key of the backups; it is not stored",
     ),
     site::NAME,
+    Flag::new("number", FlagType::Int, "restore the backup with this number"),
     site::PORT,
     Flag::new(
         "restore",
         FlagType::String,
-        "directory or s3://bucket/prefix whose newest backup is restored",
+        "directory or s3://bucket/prefix to restore from; by default, its newest backup",
     ),
+    Flag::new("rev", FlagType::Int, "restore exactly this revision"),
+    Flag::new("skip-hash-check", FlagType::Bool, "accept a state that lacks the recorded HashKV"),
     site::START,
+    Flag::new("time", FlagType::String, "restore the last backup up to this RFC 3339 time"),
     Flag::new(
         "token-file",
         FlagType::String,
@@ -55,23 +59,32 @@ const RESTORED: &str = "restored";
 /// The life of the first token. It covers a working day with a break.
 const TOKEN_LIFE: Duration = Duration::from_secs(24 * 3_600);
 
-/// The cluster of a younger backup may still run. This is twelve times the default interval.
-const RECENT: Duration = Duration::from_secs(3_600);
+/// The flags that only a restore uses.
+const RESTORE_FLAGS: [&str; 6] =
+    ["identity-file", "number", "restore", "rev", "skip-hash-check", "time"];
 
 /// The backup that is restored.
 struct Source {
     config: BackupConfig,
     backup: Manifest,
+    newest: Manifest,
+    restore: RestoreConfig,
     heritage: Option<Heritage>,
 }
 
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, target) =
         (&site.directory, site::absolute_target(site.flags.string("restore"))?);
-    let names_target = |file| pki::read(&directory.file(file)).is_ok_and(|named| named == target);
     check_arguments(site)?;
-    let is_resumed = names_target(UNFINISHED);
-    let is_done = target.is_empty() || names_target(RESTORED) && site.has_data();
+    // Another point in the same target is another restore.
+    let point = ["number", "rev"].map(|name| site.flags.int(name));
+    let note = match (point, site.flags.string("time")) {
+        ([0, 0], "") => target.clone(),
+        ([number, revision], time) => format!("{target}\n{number} {revision} {time}"),
+    };
+    let is_noted = |file| pki::read(&directory.file(file)).is_ok_and(|noted| noted == note);
+    let is_resumed = is_noted(UNFINISHED);
+    let is_done = target.is_empty() || is_noted(RESTORED) && site.has_data();
     if site.configuration().exists() && !is_resumed && is_done {
         return site.report_set_up();
     }
@@ -103,7 +116,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     site::check_reachable(&credential).await?;
 
     pki::make_directory(&directory.0)?;
-    directory.set(UNFINISHED, Some(&target))?;
+    directory.set(UNFINISHED, Some(&note))?;
     directory.set_credential(Some(&credential))?;
     directory.renew(&authorities, config.cluster.autopilot.certificate_life)?;
     if !site.configuration().exists() {
@@ -123,7 +136,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let flags = site.member_flags(&credential, &shared)?;
     report(site, &flags, source.as_ref(), &token)?;
     site.write_configuration(&flags)?;
-    directory.set(RESTORED, source.is_some().then_some(&target))?;
+    directory.set(RESTORED, source.is_some().then_some(&note))?;
     Ok(directory.set(UNFINISHED, None)?)
 }
 
@@ -134,7 +147,7 @@ fn check_arguments(Site { flags, arguments, .. }: &Site<'_>) -> Result<(), Strin
         format!("--voters must be 1 to {VOTERS_MAX}")
     } else if flags.given("authority-cert") != flags.given("authority-key") {
         "--authority-cert and --authority-key need each other".into()
-    } else if (flags.given("identity-file") || flags.given("restore"))
+    } else if RESTORE_FLAGS.iter().any(|name| flags.given(name))
         && flags.string("restore").is_empty()
     {
         "--restore must name the backups".into()
@@ -169,11 +182,19 @@ async fn examine_backups(
     (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
     config.saves = false;
     let store = backups::open_to_restore(&config)?;
-    let backup = backup::newest(&store).await?.ok_or_else(|| format!("{target} has no backup"))?;
+    let (flags, mut restore) = (site.flags, RestoreConfig::default());
+    [restore.number, restore.revision] =
+        ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
+    restore.time = flags.given("time").then(|| flags.string("time").to_owned());
+    (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
+    let backup = backup::select(&store, backups::restore_point(&restore)?).await?;
+    // The source's cluster may add a backup meanwhile.
+    (restore.number, restore.time) = (Some(backup.number.cast_signed()), None);
+    let newest = backup::newest_readable(&store).await?.unwrap_or_else(|| backup.clone());
     let sealed = Some(store.authorities(&backup)?).filter(|text| !text.is_empty());
     let heritage = sealed.as_deref().map(serde_json::from_str).transpose();
     let heritage = heritage.map_err(|_| "the authorities in the backup are malformed")?;
-    Ok(Some(Source { config, backup, heritage }))
+    Ok(Some(Source { config, backup, newest, restore, heritage }))
 }
 
 /// The authorities of the backup or of this machine, or new ones. Fails if their cluster works.
@@ -222,12 +243,11 @@ async fn choose_authorities(
 fn check_takeover(site: &Site<'_>, source: &Source, own: &Credential) -> Result<(), String> {
     let is_former = site.configuration().exists()
         || source.heritage.iter().any(|it| it.peers.contains(&own.peer_url));
-    let is_old = SystemTime::from(source.backup.time).elapsed().is_ok_and(|age| age > RECENT);
-    if is_former || is_old || site.given.contains_key("backup-target") {
+    if is_former || site.given.contains_key("backup-target") {
         return Ok(());
     }
     Err(format!(
-        "the newest backup is recent, so its cluster may still run; if that is lost, add `-- \
+        "this is a new machine, so the saved cluster may still run; if that is lost, add `-- \
          --backup-target={}` to continue its backups; for a rehearsal, name another target",
         quoted(&source.config.target)?
     ))
@@ -236,7 +256,7 @@ fn check_takeover(site: &Site<'_>, source: &Source, own: &Credential) -> Result<
 /// Lets only one machine restore a backup. Each one would found a cluster of its own.
 async fn reserve(config: &Config, source: &Source, own: &Credential) -> Result<(), String> {
     let store = backups::open(config.cluster.autopilot.backups.as_ref().unwrap_or(&source.config))?;
-    match store.reserve_restore(&source.backup, &own.peer_url).await {
+    match store.reserve_restore(&source.newest, &own.peer_url).await {
         Ok(None) => Ok(()),
         Ok(Some((first, file))) => Err(format!(
             "{first} restores this backup, and only one machine may; run `etcdd join` here, or \
@@ -254,6 +274,7 @@ fn as_founder(config: &Config, source: Option<&Source>) -> Config {
     settings.founders = config.advertise_peer_urls.iter().cloned().collect();
     (settings.peers, settings.machine_dir) = (Vec::new(), None);
     (settings.restores, settings.backups) = (source.is_some(), source.map(|it| it.config.clone()));
+    settings.restore = source.map(|it| it.restore.clone()).unwrap_or_default();
     // Machines of a restored cluster wait for this one. They ignore a cluster with another token.
     config.initial_cluster_token = pki::new_secret();
     config
@@ -310,6 +331,9 @@ fn report(
     token: &str,
 ) -> Result<(), String> {
     let what = match source.map(|source| &source.backup) {
+        Some(Manifest { number, .. }) if site.flags.given("rev") => {
+            format!("Restored revision {} from backup {number}", site.flags.int("rev"))
+        }
         Some(Manifest { number, time, .. }) => format!("Restored backup {number} of {time:.0}"),
         None => "Founded a cluster".to_owned(),
     };

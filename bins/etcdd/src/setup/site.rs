@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
-use std::path::{self, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use cmdline::flags::{Flag, FlagType, Parsed};
 use member::Config;
@@ -122,7 +122,11 @@ impl<'a> Site<'a> {
 
     pub(super) fn check_no_data(&self) -> Result<(), String> {
         let folders = ["member", "member.replaced"].map(|name| self.data_dir.join(name));
-        let Some(found) = folders.iter().find(|folder| folder.exists()) else { return Ok(()) };
+        let stored =
+            if self.configuration().exists() { self.stored()? } else { MemberFlags::new() };
+        let log = self.given.get("wal-dir").or(stored.get("wal-dir")).map(PathBuf::from);
+        let found = folders.into_iter().find(|folder| folder.exists());
+        let Some(found) = found.or(log.filter(|log| has_files(log))) else { return Ok(()) };
         let how = if self.is_of_system() { " (`systemctl stop etcdd`)" } else { "" };
         let path = found.display();
         Err(format!("{path} has the data of a member; stop that member{how}, and move it away"))
@@ -333,4 +337,10 @@ fn own_address(toward: Option<&Url>) -> IpAddr {
 
 fn bracketed(host: &str) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_owned() }
+}
+
+/// Whether a directory contains more than an empty mount point does.
+fn has_files(directory: &Path) -> bool {
+    let mut names = directory.read_dir().into_iter().flatten().flatten().map(|it| it.file_name());
+    names.any(|name| name != "lost+found" && !name.as_encoded_bytes().starts_with(b"."))
 }

@@ -97,7 +97,8 @@ fn commands_and_flags_are_completed_in_a_shell() {
     assert_eq!(complete("conv"), "convert\n");
     assert_eq!(
         complete(""),
-        "cleanup\ncompletion\nconvert\ndefrag\nhashkv\nhelp\nmigrate\noptions\nsnapshot\nversion\n"
+        "cleanup\ncompletion\nconvert\ndefrag\nhashkv\nhelp\nmigrate\n\
+         options\nsnapshot\nunfence\nversion\n"
     );
     assert_eq!(complete("convert --data"), "--data-dir\n");
     assert_eq!(complete("convert --data-dir x --raft"), "--raft-log\n");

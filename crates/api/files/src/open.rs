@@ -62,6 +62,16 @@ pub fn check_beside_etcd<E>(
     Ok(loaded.map(drop).map_err(of_datadir))
 }
 
+/// Whether a member that is restored from a snapshot file has this `HashKV`.
+///
+/// # Errors
+///
+/// As [`snapshot`].
+pub fn has_hash(file: &Path, hash: u32) -> Result<bool, Error> {
+    let scratch = Scratch::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
+    StateCopy::has_hash(&Parts::compiled_in(), file, &scratch.data(), hash).map_err(of_datadir)
+}
+
 fn open(
     source: &Path,
     copy: impl FnOnce(&Parts, &Path) -> Result<StateCopy, datadir::Error>,

@@ -42,6 +42,8 @@ pub(crate) struct Listed {
     pub(crate) name: String,
     /// When it was written, in seconds by the server's clock.
     pub(crate) written_s: i64,
+    /// Its size, if that is known.
+    pub(crate) bytes: Option<u64>,
 }
 
 /// The client of one bucket.
@@ -113,7 +115,11 @@ impl Bucket {
             listed.extend(page.result.objects.iter().filter_map(|object| {
                 let name =
                     object.location.as_ref().strip_prefix(prefix.as_deref().unwrap_or(""))?;
-                Some(Listed { name: name.to_owned(), written_s: object.last_modified.timestamp() })
+                Some(Listed {
+                    name: name.to_owned(),
+                    written_s: object.last_modified.timestamp(),
+                    bytes: Some(object.size),
+                })
             }));
             page_token = page.page_token.filter(|token| !token.is_empty());
             if page_token.is_none() {

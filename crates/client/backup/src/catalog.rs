@@ -1,19 +1,22 @@
-//! The backups of a store: their names, the choice of one, and retention.
+//! The backups of a store: their names and sizes, and the choice of one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
+use recovery::retention::select_by_time;
 
 use crate::bucket::Listed;
-use crate::error::Error;
-use crate::manifest::{BackupKind, Manifest};
-use crate::store::Store;
+use crate::error::{Error, ReadFailure};
+use crate::manifest::{BackupKind, DecodeError, Manifest};
+use crate::store::{Store, reservation_name};
 
 /// Manifests that are requested at once. This hides most of the latency of a bucket.
 const READS_MAX: usize = 16;
+
+/// The candidates that an error lists. More would not fit on a screen.
+const CANDIDATES_MAX: usize = 20;
 
 /// The state of the cluster to restore.
 #[derive(Clone, Copy, Debug)]
@@ -28,28 +31,6 @@ pub enum RestorePoint {
     Time(Timestamp),
 }
 
-/// Which chains to keep. A chain is kept if either field requires it, or if it is the newest.
-#[derive(Clone, Copy, Debug)]
-pub struct Retention {
-    /// This many of the newest chains are kept.
-    pub chains: u64,
-    /// Every time within this period before the present remains restorable.
-    pub period: Duration,
-    /// Whether to delete backups even if it is unknown whether the later ones continue them.
-    pub allow_new_cluster: bool,
-}
-
-/// The result of [`prune`].
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct Pruned {
-    /// The number of deleted backups.
-    pub deleted: usize,
-    /// The number of backups that are kept only because a later one could not be compared with
-    /// them.
-    pub held: usize,
-}
-
 /// The manifests of all backups, oldest first. A damaged one does not hide the others.
 pub async fn list(store: &Store) -> Result<Vec<Result<Manifest, Error>>, Error> {
     let catalog = Catalog::read(store).await?;
@@ -61,87 +42,52 @@ pub async fn newest(store: &Store) -> Result<Option<Manifest>, Error> {
     Catalog::read(store).await?.newest().await
 }
 
-/// The newest backup of which all files exist. Their content is not read.
+/// The newest backup whose files all have the right size. Their content is not read.
 pub async fn newest_complete(store: &Store) -> Result<Manifest, Error> {
     let catalog = Catalog::read(store).await?;
     let mut problem = None;
     for number in catalog.numbers.iter().rev() {
         match catalog.manifest(*number).await {
-            Ok(backup) if catalog.is_complete(&backup) => return Ok(backup),
-            Ok(_) => problem.get_or_insert(Error(format!("a file of backup {number} is missing"))),
-            Err(error) => problem.get_or_insert(error),
+            Ok(backup) if catalog.is_complete(&backup).await? => return Ok(backup),
+            Ok(_) => problem
+                .get_or_insert(Error(format!("a file of backup {number} is missing or damaged"))),
+            Err(error) => problem.get_or_insert(error.into()),
         };
     }
     Err(problem.unwrap_or_else(|| Error("it contains no backup".to_owned())))
 }
 
-/// Deletes the chains that are not to be kept.
-pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error> {
-    let mut catalog = Catalog::read(store).await?;
-    if retention.allow_new_cluster {
-        while let Some(number) = catalog.holds.pop_first() {
-            store.delete(&hold_name(number)).await?;
-        }
-    }
-    let (mut kept_from, mut chains, mut newest) = (u64::MAX, 0, 0);
-    loop {
-        let Some(last) = catalog.numbers.range(..kept_from).next_back() else {
-            return Ok(Pruned::default());
-        };
-        let last = catalog.manifest(*last).await?;
-        kept_from = last.chain.first;
-        // A chain that cannot be restored must not displace one that can.
-        if catalog.is_complete(&last) {
-            (chains, newest) = (chains + 1, newest.max(last.number));
-            if chains >= retention.chains && age(last.chain.began) >= retention.period {
-                break;
-            }
-        }
-    }
-    let expired = catalog.holds.last().map_or(0, |hold| kept_from.min(*hold))..kept_from;
-    let pruned = Pruned {
-        deleted: catalog.numbers.range(expired.clone()).count(),
-        held: catalog.numbers.range(..expired.start).count(),
-    };
-    if pruned.deleted > 0 {
-        // Only the content of the files shows that a backup remains that can be restored.
-        for backup in catalog.chain(RestorePoint::Number(newest)).await? {
-            store
-                .fetch(&backup)
-                .await
-                .map_err(|error| Error(format!("nothing is deleted: {error}")))?;
-        }
-    }
-    // In this order, all backups that remain after an interruption can be restored.
-    for number in catalog.numbers.range(expired.clone()).rev() {
-        store.delete(&manifest_name(*number)).await?;
-    }
-    let claims = catalog.claims.range(expired.clone()).flat_map(|(_, claims)| claims);
-    let files = catalog.files.range(expired).flat_map(|(_, names)| names);
-    for name in files.chain(claims.map(|(_, name)| name)) {
-        store.delete(name).await?;
-    }
-    Ok(pruned)
+/// The newest backup whose manifest is not damaged.
+pub async fn newest_readable(store: &Store) -> Result<Option<Manifest>, Error> {
+    Catalog::read(store).await?.readable_before(u64::MAX).await
+}
+
+/// The newest backup that a restore of this point uses.
+pub async fn select(store: &Store, point: RestorePoint) -> Result<Manifest, Error> {
+    Catalog::read(store).await?.select(point).await
 }
 
 /// The names in a store at one time. Names that this crate does not create are left out.
 pub(crate) struct Catalog<'a> {
     store: &'a Store,
     /// The backups that have a manifest.
-    numbers: BTreeSet<u64>,
+    pub(crate) numbers: BTreeSet<u64>,
     /// The data files. Interrupted and concurrent attempts at a backup each have their own.
-    files: BTreeMap<u64, Vec<String>>,
+    pub(crate) files: BTreeMap<u64, Vec<String>>,
     /// The backups that could not be compared with the one before. All earlier ones are kept.
-    holds: BTreeSet<u64>,
+    pub(crate) holds: BTreeSet<u64>,
     /// The claims of attempts at a backup, each with the time at which it was written.
-    claims: BTreeMap<u64, Vec<(i64, String)>>,
+    pub(crate) claims: BTreeMap<u64, Vec<(i64, String)>>,
+    /// The sizes of all files.
+    sizes: BTreeMap<String, u64>,
 }
 
 impl<'a> Catalog<'a> {
     pub(crate) async fn read(store: &'a Store) -> Result<Self, Error> {
-        let (numbers, files, holds, claims) = Default::default();
-        let mut catalog = Self { store, numbers, files, holds, claims };
-        for Listed { name, written_s } in store.list().await? {
+        let (numbers, files, holds, claims, sizes) = Default::default();
+        let mut catalog = Self { store, numbers, files, holds, claims, sizes };
+        for Listed { name, written_s, bytes } in store.list().await? {
+            catalog.sizes.extend(bytes.map(|bytes| (name.clone(), bytes)));
             if let Some(number) = number_of_data(&name) {
                 catalog.files.entry(number).or_default().push(name);
             } else if let Some((number, ".claim")) = split_attempt(&name) {
@@ -181,17 +127,64 @@ impl<'a> Catalog<'a> {
         self.each(self.numbers.last().copied()).try_next().await
     }
 
-    /// Whether all files exist that are needed to restore `last`.
-    pub(crate) fn is_complete(&self, last: &Manifest) -> bool {
-        let exists = |number| self.numbers.contains(&number) && self.files.contains_key(&number);
-        (last.chain.first..last.number).all(exists) && self.files(last.number).contains(&last.file)
+    /// The last backup below a number whose manifest is not damaged.
+    pub(crate) async fn readable_before(&self, end: u64) -> Result<Option<Manifest>, Error> {
+        for number in self.numbers.range(..end).rev() {
+            match self.manifest(*number).await {
+                Err(ReadFailure::Damaged(_)) => {}
+                read => return Ok(Some(read?)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether one of these peer URLs has [reserved](Store::reserve_restore) the backup.
+    pub(crate) async fn is_reserved(
+        &self,
+        backup: &Manifest,
+        urls: &[String],
+    ) -> Result<bool, Error> {
+        let name = reservation_name(backup);
+        if !self.sizes.contains_key(&name) {
+            return Ok(false);
+        }
+        let owner = self.store.read(&name).await?;
+        Ok(urls.iter().any(|url| url.as_bytes() == owner))
+    }
+
+    /// Whether all files exist that are needed to restore `last`, and their sizes add up.
+    pub(crate) async fn is_complete(&self, last: &Manifest) -> Result<bool, Error> {
+        let (mut least, mut most) = (0_u64, 0_u64);
+        for number in last.chain.first..=last.number {
+            let is_empty = self.sizes.get(&manifest_name(number)) == Some(&0);
+            if !self.numbers.contains(&number) || self.files(number).is_empty() || is_empty {
+                return Ok(false);
+            }
+            // An interrupted attempt leaves a second file, and an unknown size is no damage.
+            let sizes = || self.files(number).iter().map(|name| self.sizes.get(name).copied());
+            least = least.saturating_add(sizes().min().flatten().unwrap_or(0));
+            most = most.saturating_add(sizes().map(|it| it.unwrap_or(u64::MAX)).fold(0, u64::max));
+        }
+        let snapshot_bytes = match last.encryption {
+            None => last.chain.snapshot_bytes,
+            // The chain records the snapshot's size before its encryption.
+            Some(_) => match self.manifest(last.chain.first).await {
+                Err(ReadFailure::Damaged(_)) => return Ok(false),
+                first => first?.bytes,
+            },
+        };
+        let expected = snapshot_bytes.saturating_add(last.chain.changes_bytes);
+        Ok((least..=most).contains(&expected) && self.files(last.number).contains(&last.file))
+    }
+
+    async fn select(&self, point: RestorePoint) -> Result<Manifest, Error> {
+        let missing = || Error(format!("{} has no {point}", self.store.describe("")));
+        self.find(point).await?.ok_or_else(missing)
     }
 
     /// The backups that are needed to restore a moment. The first one is full.
     pub(crate) async fn chain(&self, moment: RestorePoint) -> Result<Vec<Manifest>, Error> {
-        let Some(last) = self.find(moment).await? else {
-            return Err(Error(format!("{} has no {moment}", self.store.describe(""))));
-        };
+        let last = self.select(moment).await?;
         let mut chain: Vec<_> = self.each(last.chain.first..last.number).try_collect().await?;
         chain.push(last);
         let mut previous = None;
@@ -212,10 +205,7 @@ impl<'a> Catalog<'a> {
             RestorePoint::Number(number) => {
                 return self.each(self.numbers.get(&number).copied()).try_next().await;
             }
-            RestorePoint::Time(time) => {
-                let in_time = |backup: &Manifest| std::future::ready(backup.time <= time);
-                return newest_first(u64::MAX).try_filter(in_time).try_next().await;
-            }
+            RestorePoint::Time(time) => return self.find_by_time(time).await,
             RestorePoint::Revision(revision, number) => (revision, number.unwrap_or(u64::MAX)),
         };
         let mut backups = newest_first(last);
@@ -224,7 +214,7 @@ impl<'a> Catalog<'a> {
         while let Some(backup) = backups.try_next().await? {
             let is_last = backup.kind == BackupKind::NewHistory || backup.revision < revision;
             if (backup.oldest_revision..=backup.revision).contains(&revision)
-                && (found.is_none() || self.is_complete(&backup))
+                && (found.is_none() || self.is_complete(&backup).await?)
             {
                 found = Some(backup);
             }
@@ -235,22 +225,56 @@ impl<'a> Catalog<'a> {
         Ok(found)
     }
 
+    async fn find_by_time(&self, time: Timestamp) -> Result<Option<Manifest>, Error> {
+        let (mut backups, mut all) = (Vec::new(), self.each(self.numbers.iter().copied()));
+        // An unreadable manifest matters only if no later backup is early enough.
+        let mut failure = None;
+        while let Some(read) = all.next().await {
+            match read {
+                Ok(backup) => {
+                    failure = failure.filter(|_| backup.time > time);
+                    backups.push(backup);
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.map_or(Ok(()), Err)?;
+        match select_by_time(&Vec::from_iter(backups.iter().map(|backup| backup.time)), &time) {
+            Ok(found) => Ok(found.map(|at| backups.swap_remove(at))),
+            Err(candidates) => {
+                let lines = candidates.iter().take(CANDIDATES_MAX).map(|at| {
+                    let Manifest { number, time, revision, .. } = &backups[*at];
+                    format!("\n  backup {number}: {time:.3}, revision {revision}")
+                });
+                Err(Error(format!(
+                    "the times of the backups are out of order, so a clock was wrong; select one \
+                     by its number or revision:{}",
+                    lines.collect::<String>()
+                )))
+            }
+        }
+    }
+
     fn each(
         &self,
         numbers: impl IntoIterator<Item = u64>,
     ) -> impl Stream<Item = Result<Manifest, Error>> + Unpin {
-        stream::iter(numbers).map(|number| self.manifest(number)).buffered(READS_MAX)
+        stream::iter(numbers).map(|number| self.manifest(number)).buffered(READS_MAX).err_into()
     }
 
-    async fn manifest(&self, number: u64) -> Result<Manifest, Error> {
+    pub(crate) async fn manifest(&self, number: u64) -> Result<Manifest, ReadFailure> {
         let name = manifest_name(number);
         let invalid = |why| Error(format!("{}: {why}", self.store.describe(&name)));
-        let backup = Manifest::decode(&self.store.read(&name).await?).map_err(invalid)?;
+        let backup = Manifest::decode(&self.store.read(&name).await?).map_err(|why| match why {
+            DecodeError::Format(_) => ReadFailure::Unreadable(invalid(why.to_string())),
+            _ => ReadFailure::Damaged(invalid(why.to_string())),
+        })?;
         if backup.number != number
             || backup.chain.first > number
             || number_of_data(&backup.file) != Some(number)
         {
-            return Err(invalid(format!("it does not describe backup {number}")));
+            let error = invalid(format!("it does not describe backup {number}"));
+            return Err(ReadFailure::Damaged(error));
         }
         Ok(backup)
     }
@@ -270,11 +294,6 @@ impl fmt::Display for RestorePoint {
             Self::Time(time) => write!(f, "backup from {time} or earlier"),
         }
     }
-}
-
-/// The age of a time in the future is zero.
-pub(crate) fn age(time: Timestamp) -> Duration {
-    Timestamp::now().duration_since(time).try_into().unwrap_or_default()
 }
 
 pub(crate) fn manifest_name(number: u64) -> String {

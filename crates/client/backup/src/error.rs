@@ -35,3 +35,24 @@ impl From<Error> for String {
         error.0
     }
 }
+
+/// Why a file of a backup cannot be used.
+#[derive(Debug)]
+pub(crate) enum ReadFailure {
+    /// It was read, and its content is wrong.
+    Damaged(Error),
+    /// Nothing is known about its content.
+    Unreadable(Error),
+}
+
+impl From<Error> for ReadFailure {
+    fn from(error: Error) -> Self {
+        Self::Unreadable(error)
+    }
+}
+
+impl From<ReadFailure> for Error {
+    fn from((ReadFailure::Damaged(error) | ReadFailure::Unreadable(error)): ReadFailure) -> Self {
+        error
+    }
+}

@@ -9,5 +9,5 @@ pub fn encode(manifest: &Manifest) -> Vec<u8> {
 
 /// Reads the contents of a manifest's file.
 pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
-    Manifest::decode(bytes)
+    Manifest::decode(bytes).map_err(|error| error.to_string())
 }

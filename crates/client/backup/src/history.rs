@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet};
 
 use bolt::digest::{self, Hasher};
 use proto::mvccpb::KeyValue;
+use recovery::succession::Continuity;
 use tokio::task::coop::consume_budget;
 
 use crate::catalog::{Catalog, RestorePoint};
@@ -19,14 +20,6 @@ use crate::store::Store;
 /// How many versions are compared from each side of the backup's revision. They need about 20 MB.
 /// A cluster that was rolled back differs in those that are closest to this revision.
 const WITNESSES_MAX: usize = 50_000;
-
-/// How the history of a cluster relates to a backup.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Continuity {
-    Continues,
-    Differs,
-    Unknown,
-}
 
 /// Compares a new snapshot with the state at a backup. Reads all files of that backup's chain.
 pub(crate) async fn compare(

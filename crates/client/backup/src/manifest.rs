@@ -1,9 +1,13 @@
 //! The description of one backup, and its encoding as JSON.
 
 use std::fmt;
+use std::time::Duration;
 
 use bolt::digest::Hasher;
 use jiff::Timestamp;
+use recovery::Timeline;
+use recovery::retention::BackupClock;
+use recovery::succession::Provenance;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -51,6 +55,27 @@ pub struct Manifest {
     pub(crate) sample: Option<Sample>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<Encryption>,
+    #[serde(skip)]
+    pub(crate) extension: Extension,
+}
+
+/// The fields that releases up to 0.1.3 lack. They are stored next to the others with a digest of
+/// their own, so those releases can still read the manifest.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Extension {
+    pub(crate) provenance: Provenance,
+    pub(crate) clock: BackupClock,
+}
+
+/// Why the content of a file is no manifest.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error("not a valid manifest: {0}")]
+    Malformed(#[from] serde_json::Error),
+    #[error("the manifest is damaged: its SHA-256 does not match")]
+    Digest,
+    #[error("it has format {0}, and this program reads format {FORMAT} to {FORMAT_WITH_REGISTRY}")]
+    Format(u64),
 }
 
 /// How a backup is encrypted.
@@ -73,7 +98,7 @@ pub enum BackupKind {
     Due,
     /// The changes of the chain were larger than its snapshot.
     ChainTooLarge,
-    /// A file of the chain was missing.
+    /// A file of the chain was missing or damaged.
     ChainIncomplete,
     /// Users or roles had changed. Only snapshots contain the hashes of passwords.
     AuthChanged,
@@ -142,6 +167,8 @@ struct Envelope<T> {
     backup: T,
     /// The digest of `backup`, as [`Manifest::to_json`] encodes it.
     sha256: String,
+    extension: Option<Value>,
+    extension_sha256: Option<String>,
 }
 
 impl Manifest {
@@ -155,12 +182,27 @@ impl Manifest {
         self.origin.history.as_ref().unwrap_or(&self.origin.cluster_id)
     }
 
+    /// The timeline of the saved cluster.
+    pub fn timeline(&self) -> &Timeline {
+        &self.extension.provenance.timeline
+    }
+
+    /// The time between the scheduled backups of the saved cluster; zero if that is not known.
+    pub fn interval(&self) -> Duration {
+        Duration::from_secs(self.extension.provenance.interval_s)
+    }
+
+    /// The monotonic time that members had accumulated at this backup.
+    pub fn clock(&self) -> BackupClock {
+        self.extension.clock
+    }
+
     /// The public keys to which the backup is encrypted.
     pub fn recipients(&self) -> &[String] {
         self.encryption.as_ref().map_or(&[], |encryption| &encryption.recipients)
     }
 
-    /// All fields, as a JSON object in one line.
+    /// The fields as a JSON object in one line, without the timeline and the clock.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a manifest contains no map")
     }
@@ -179,25 +221,32 @@ impl Manifest {
         } else {
             FORMAT
         };
-        let envelope = Envelope { format, backup: self, sha256: sha256(self.to_json()) };
+        let extension = serde_json::to_value(&self.extension).expect("it contains no map");
+        let envelope = Envelope {
+            format,
+            backup: self,
+            sha256: sha256(self.to_json()),
+            extension_sha256: Some(sha256(extension.to_string())),
+            extension: Some(extension),
+        };
         serde_json::to_vec(&envelope).expect("a manifest contains no map")
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let invalid = |error| format!("not a valid manifest: {error}");
-        let any: Value = serde_json::from_slice(bytes).map_err(invalid)?;
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let any: Value = serde_json::from_slice(bytes)?;
         let known = u64::from(FORMAT)..=u64::from(FORMAT_WITH_REGISTRY);
         if let Some(format) = any["format"].as_u64().filter(|format| !known.contains(format)) {
-            return Err(format!(
-                "it has format {format}, and this program reads format {FORMAT} to \
-                 {FORMAT_WITH_REGISTRY}"
-            ));
+            return Err(DecodeError::Format(format));
         }
-        let envelope: Envelope<Self> = serde_json::from_slice(bytes).map_err(invalid)?;
-        if envelope.sha256 != sha256(envelope.backup.to_json()) {
-            return Err("the manifest is damaged: its SHA-256 does not match".to_owned());
+        let envelope: Envelope<Self> = serde_json::from_slice(bytes)?;
+        let extension_sha256 = envelope.extension.as_ref().map(|it| sha256(it.to_string()));
+        if envelope.sha256 != sha256(envelope.backup.to_json())
+            || envelope.extension_sha256 != extension_sha256
+        {
+            return Err(DecodeError::Digest);
         }
-        Ok(envelope.backup)
+        let extension = envelope.extension.map(serde_json::from_value).transpose()?;
+        Ok(Self { extension: extension.unwrap_or_default(), ..envelope.backup })
     }
 }
 
@@ -208,7 +257,7 @@ impl fmt::Display for BackupKind {
             Self::First => "full (first backup)",
             Self::Due => "full (due)",
             Self::ChainTooLarge => "full (the changes exceed the last snapshot)",
-            Self::ChainIncomplete => "full (an earlier file is missing)",
+            Self::ChainIncomplete => "full (an earlier file is missing or damaged)",
             Self::AuthChanged => "full (users or roles have changed)",
             Self::AuthUnknown => "full (the server is older than etcd 3.5)",
             Self::Compacted => "full (the changes are compacted)",

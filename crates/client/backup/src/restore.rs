@@ -30,6 +30,30 @@ pub struct Restored {
     pub unknown_leases: usize,
 }
 
+/// Returns whether a snapshot file has this `HashKV`.
+pub type HashCheck<'a> = &'a dyn Fn(&Path, u32) -> Result<bool, String>;
+
+/// The options of [`restore`].
+#[derive(Clone, Copy)]
+pub struct RestoreOptions<'a> {
+    /// The state to restore.
+    pub point: RestorePoint,
+    /// The TTL of [unknown leases](Restored::unknown_leases).
+    pub lease_ttl_s: i64,
+    /// Verifies the result if the cluster's hash of that revision is recorded. The text names the
+    /// flag that skips this.
+    pub hash_check: Option<(HashCheck<'a>, &'a str)>,
+    /// Is called before each backup is read, with its position from 1 and the length of the chain.
+    pub progress: &'a dyn Fn(usize, usize),
+}
+
+impl RestoreOptions<'_> {
+    /// Options without a hash check and without progress reports.
+    pub fn new(point: RestorePoint, lease_ttl_s: i64) -> Self {
+        Self { point, lease_ttl_s, hash_check: None, progress: &|_, _| {} }
+    }
+}
+
 /// Whether a restored member requires credentials.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(crate) enum Auth {
@@ -38,33 +62,44 @@ pub(crate) enum Auth {
 }
 
 /// Writes a snapshot file that `etcdutl snapshot restore` accepts. `target` must not exist.
-/// [Unknown leases](Restored::unknown_leases) get the TTL `lease_ttl_s`.
 pub async fn restore(
     store: &Store,
-    moment: RestorePoint,
     target: &Path,
-    lease_ttl_s: i64,
+    options: RestoreOptions<'_>,
 ) -> Result<Restored, Error> {
     if target.symlink_metadata().is_ok() {
         return Err(Error(format!("{target:?} exists; remove it, or choose another name")));
     }
     let file = PendingFile::beside(target)?;
-    let restored = merge(store, moment, &file, lease_ttl_s, Auth::AsSaved).await?;
+    let restored = merge(store, &file, options, Auth::AsSaved).await?;
+    let Manifest { number, revision, hash, .. } = restored.backup;
+    if let Some(((has_hash, flag), hash)) = options.hash_check.zip(hash)
+        && restored.revision == revision
+        && !has_hash(file.path(), hash).map_err(|why| {
+            Error(format!("cannot verify backup {number}: {why}; {flag} skips this check"))
+        })?
+    {
+        return Err(Error(format!(
+            "backup {number} does not restore the state that the cluster had at revision \
+             {revision}, whose HashKV was {hash}; select an earlier backup, or pass {flag}"
+        )));
+    }
     file.publish(target)?;
     Ok(restored)
 }
 
 pub(crate) async fn merge(
     store: &Store,
-    moment: RestorePoint,
     file: &PendingFile,
-    lease_ttl_s: i64,
+    options: RestoreOptions<'_>,
     auth: Auth,
 ) -> Result<Restored, Error> {
+    let RestoreOptions { point: moment, lease_ttl_s, progress, .. } = options;
     let chain = Catalog::read(store).await?.chain(moment).await?;
     let backup = chain.last().expect("a chain has a full backup").clone();
     let revision =
         if let RestorePoint::Revision(revision, _) = moment { revision } else { backup.revision };
+    progress(1, chain.len());
     let snapshot = store.open(&chain[0]).await?;
     let mut buckets = BTreeSet::from_iter(snapshot.reader.buckets()?);
     buckets.extend([KEY, LEASE, META].map(Bytes::from_static));
@@ -76,7 +111,8 @@ pub(crate) async fn merge(
         let replacement = match &bucket[..] {
             KEY => {
                 history.copy_snapshot(&snapshot, &mut output, revision).await?;
-                for changes in &chain[1..] {
+                for (position, changes) in (2..).zip(&chain[1..]) {
+                    progress(position, chain.len());
                     history.copy(&store.open(changes).await?, &mut output, revision).await?;
                 }
                 continue;

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use client::{Client, Download};
+use jiff::Timestamp;
 use proto::autopilotpb::BackupFactsRequest;
+use recovery::TimelineRelation;
+use recovery::succession::{BackupAttempt, BackupRefusal, Continuity, Succession};
 
-use crate::catalog::{Catalog, age, new_data_name};
+use crate::catalog::{Catalog, hold_name, new_data_name};
 use crate::commit::commit;
 use crate::database::{self, Input};
 use crate::error::Error;
-use crate::history::{self, Continuity};
-use crate::manifest::{BackupKind, Chain, Encryption, Manifest};
+use crate::history;
+use crate::manifest::{BackupKind, Chain, Encryption, Extension, Manifest};
 use crate::pending::PendingFile;
 use crate::source::{Contents, Source};
 use crate::store::Store;
@@ -26,9 +29,38 @@ pub struct SaveOptions {
     pub full_every: Duration,
     /// Whether to continue if the newest backup is from another cluster or another history.
     pub allow_new_cluster: bool,
-    /// Whether no operator can pass `allow_new_cluster`. A cluster that was restored from the
-    /// newest history then continues by itself, and retention keeps all earlier backups.
-    pub is_unattended: bool,
+    /// Is set if a member saves by itself.
+    pub scheduled: Option<ScheduledSave>,
+}
+
+/// What a member has learned by watching its target.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ScheduledSave {
+    /// The time between two backups.
+    pub interval: Duration,
+    /// The number of the newest backup, and the monotonic time for which it has been the newest.
+    pub waited: (u64, Duration),
+    /// Whether another timeline may still be saving to the target.
+    pub is_contested: bool,
+    /// Whether [`scrub`](crate::scrub()) has found damage in the newest chain.
+    pub is_damaged: bool,
+}
+
+/// What a new backup is to the earlier ones.
+struct BackupPlan {
+    kind: BackupKind,
+    /// As [`Saved::uncompared`].
+    uncompared: Option<Error>,
+    extension: Extension,
+}
+
+/// The newest backup of a store, and the member from which the next one is made.
+struct Predecessor<'a> {
+    store: &'a Store,
+    catalog: &'a Catalog<'a>,
+    source: &'a Source,
+    options: SaveOptions,
+    previous: &'a Manifest,
 }
 
 /// The result of [`save`].
@@ -50,68 +82,196 @@ pub async fn save(
     cluster: &Client,
     store: &Store,
     options: SaveOptions,
-    progress: impl FnMut(&Download),
+    mut progress: impl FnMut(&Download),
 ) -> Result<Saved, Error> {
     let (staged, draft) = (store.stage()?, store.draft()?);
     let data = draft.as_ref().unwrap_or(&staged);
     let catalog = Catalog::read(store).await?;
     let wanted = proto::message!(BackupFactsRequest {
-        names_history: store.encrypts() || options.is_unattended,
+        names_history: store.encrypts() || options.scheduled.is_some(),
         wants_authorities: store.encrypts(),
     });
     let source = Source::choose(cluster, wanted).await?;
-    let (mut kind, mut unproven, mut uncompared) = (BackupKind::First, None, None);
-    if let Some(previous) = catalog.newest().await? {
-        check_not_exposed(store, &previous)?;
-        match source.continuity(&previous).await? {
-            Continuity::Continues if previous.recipients() != store.recipients.names => {
-                kind = BackupKind::RecipientsChanged
-            }
-            Continuity::Continues => kind = next_kind(&source, &catalog, &previous, options),
-            Continuity::Differs
-                if options.is_unattended && source.facts.restored_from == previous.history() =>
-            {
-                (kind, uncompared) =
-                    (BackupKind::NewHistory, Some(Error("it was restored".into())));
-            }
-            Continuity::Differs => kind = new_history(store, &source, &previous, options)?,
-            Continuity::Unknown => {
-                (kind, unproven) = (BackupKind::Compacted, Some(previous.clone()))
-            }
+    let previous = match options.scheduled {
+        // No operator is there to move a damaged manifest away.
+        Some(_) => catalog.readable_before(u64::MAX).await?,
+        None => catalog.newest().await?,
+    };
+    let mut snapshot = None;
+    let BackupPlan { mut kind, uncompared, mut extension } = match &previous {
+        Some(previous) => {
+            check_not_exposed(store, previous)?;
+            let download = async || {
+                snapshot = Some(source.snapshot(data, &mut progress).await?);
+                Input::open(data.path(), "the member's snapshot".to_owned())
+            };
+            Predecessor { store, catalog: &catalog, source: &source, options, previous }
+                .plan(download)
+                .await?
         }
-        if kind == BackupKind::Changes {
-            if let Some(contents) = source.changes(data, &previous).await? {
-                let mut backup = describe(catalog.next_number(), kind, &source, contents, data)?;
-                seal(store, &source, &mut backup, (draft, &staged)).await?;
-                backup.chain = Chain {
-                    changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
-                    previous_sha256: Some(previous.sha256),
-                    ..previous.chain
-                };
-                return commit(store, backup, staged, None).await;
-            }
-            data.clear()?;
-            kind = BackupKind::Compacted;
+        None => BackupPlan::first(&source),
+    };
+    let interval =
+        options.scheduled.map(|it| it.interval).or(previous.as_ref().map(Manifest::interval));
+    extension.provenance.interval_s = interval.unwrap_or_default().as_secs();
+    if let Some(previous) = previous.filter(|_| kind == BackupKind::Changes) {
+        if let Some(contents) = source.changes(data, &previous).await? {
+            let backup = describe(catalog.next_number(), kind, &source, contents, data)?;
+            let mut backup = Manifest { extension, ..backup };
+            seal(store, &source, &mut backup, (draft, &staged)).await?;
+            backup.chain = Chain {
+                changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
+                previous_sha256: Some(previous.sha256),
+                ..previous.chain
+            };
+            return commit(store, backup, staged, None).await;
         }
+        data.clear()?;
+        kind = BackupKind::Compacted;
     }
-    let contents = source.snapshot(data, progress).await?;
-    if let Some(previous) = unproven {
-        let snapshot = Input::open(data.path(), "the member's snapshot".to_owned())?;
-        match history::compare(&snapshot, store, &catalog, &previous).await {
-            Ok(Continuity::Continues) => {}
-            Ok(Continuity::Differs) => kind = new_history(store, &source, &previous, options)?,
-            Ok(Continuity::Unknown) => {
-                let number = previous.number;
-                uncompared = Some(Error(format!("no key of backup {number} is unchanged")));
-            }
-            // A damaged backup must not prevent a new one.
-            Err(error) => uncompared = Some(error),
-        }
-    }
-    let mut backup = describe(catalog.next_number(), kind, &source, contents, data)?;
+    let contents = match snapshot {
+        Some(contents) => contents,
+        None => source.snapshot(data, progress).await?,
+    };
+    extension.clock = extension.clock.in_new_chain();
+    let backup = describe(catalog.next_number(), kind, &source, contents, data)?;
+    let mut backup = Manifest { extension, ..backup };
     seal(store, &source, &mut backup, (draft, &staged)).await?;
-    let uncompared = uncompared.filter(|_| !options.allow_new_cluster);
-    commit(store, backup, staged, uncompared).await
+    commit(store, backup, staged, uncompared.filter(|_| !options.allow_new_cluster)).await
+}
+
+impl BackupPlan {
+    fn first(source: &Source) -> Self {
+        let extension = Extension { provenance: source.provenance.clone(), ..Extension::default() };
+        Self { kind: BackupKind::First, uncompared: None, extension }
+    }
+}
+
+impl Predecessor<'_> {
+    /// Decides how the next backup follows. Calls `download` if that depends on the member's keys.
+    async fn plan(
+        &self,
+        download: impl AsyncFnOnce() -> Result<Input, Error>,
+    ) -> Result<BackupPlan, Error> {
+        let Self { store, catalog, source, options, previous } = *self;
+        let (attempt, mut data) = (self.attempt().await?, source.compare(previous).await?);
+        let mut doubt = Error(format!(
+            "backup {} is encrypted, and the cluster has compacted since",
+            previous.number
+        ));
+        let compares_keys = data == Continuity::Unknown
+            && previous.encryption.is_none()
+            && attempt.decide(data) != attempt.decide(Continuity::Continues);
+        if compares_keys {
+            (data, doubt) =
+                match history::compare(&download().await?, store, catalog, previous).await {
+                    Ok(data) => {
+                        (data, Error(format!("no key of backup {} is unchanged", previous.number)))
+                    }
+                    // A damaged backup must not prevent a new one.
+                    Err(error) => (data, error),
+                };
+        }
+        let mut displaced = previous.extension.provenance.displaced.clone();
+        let (kind, uncompared) = match attempt.decide(data) {
+            Succession::Continue | Succession::NewChain if self.is_broken().await? => {
+                (BackupKind::ChainIncomplete, None)
+            }
+            Succession::Continue if !compares_keys => (self.next_kind(), None),
+            Succession::Continue | Succession::NewChain => (BackupKind::Compacted, None),
+            Succession::Unproven if data == Continuity::Unknown => {
+                (BackupKind::Compacted, Some(doubt))
+            }
+            Succession::Unproven => {
+                (BackupKind::NewHistory, Some(Error("the cluster has lost its timeline".into())))
+            }
+            Succession::Takeover(others) => {
+                displaced = others;
+                (BackupKind::NewHistory, Some(Error("they are of another timeline".into())))
+            }
+            Succession::Refuse(_) if options.allow_new_cluster => (BackupKind::NewHistory, None),
+            Succession::Refuse(why) => {
+                self.hold_after_rollback().await?;
+                return Err(self.refusal(why));
+            }
+        };
+        let mut extension = BackupPlan::first(source).extension;
+        if !options.allow_new_cluster && kind != BackupKind::Due {
+            extension.provenance.displaced = displaced;
+        }
+        let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == previous.number);
+        extension.clock = previous.clock().after(waited.unwrap_or_default().1);
+        Ok(BackupPlan { kind, uncompared, extension })
+    }
+
+    async fn attempt(&self) -> Result<BackupAttempt<'_>, Error> {
+        let (cluster, scheduled) = (&self.source.provenance, self.options.scheduled);
+        Ok(BackupAttempt {
+            cluster,
+            newest: &self.previous.extension.provenance,
+            legacy: self.source.legacy_relation(self.previous),
+            is_scheduled: scheduled.is_some(),
+            is_reserved: self.catalog.is_reserved(self.previous, &cluster.peer_urls).await?,
+            is_contested: scheduled
+                .is_some_and(|it| it.is_contested || it.waited.0 != self.previous.number),
+        })
+    }
+
+    /// A compaction will hide that the cluster was rolled back, so the lost writes are held now.
+    async fn hold_after_rollback(&self) -> Result<(), Error> {
+        let (own, next) = (&self.source.provenance.timeline, self.catalog.next_number());
+        if own.compare(self.previous.timeline()) != TimelineRelation::Same
+            || self.catalog.is_held_at(next)
+        {
+            return Ok(());
+        }
+        self.store.create(&hold_name(next), Vec::new()).await
+    }
+
+    /// The backups of a copy, or of a cluster that has lost data, must not displace the good ones.
+    fn refusal(&self, why: BackupRefusal) -> Error {
+        let (stored, current) = (self.previous.cluster_id(), &self.source.origin.cluster_id);
+        Error(format!(
+            "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the \
+             endpoint does not continue them ({why}); if it was restored or replaced on purpose, \
+             pass --new-cluster{}",
+            self.store.describe(""),
+            if self.options.scheduled.is_some() { " to one `etcdctl backup save`" } else { "" }
+        ))
+    }
+
+    async fn is_broken(&self) -> Result<bool, Error> {
+        Ok(!self.catalog.is_complete(self.previous).await?
+            || self.catalog.next_number() != self.previous.number + 1
+            || self.options.scheduled.is_some_and(|it| it.is_damaged))
+    }
+
+    /// The kind of a backup that continues the previous one.
+    fn next_kind(&self) -> BackupKind {
+        let Self { store, source, options, previous, .. } = *self;
+        let chain = &previous.chain;
+        // A time in the future counts by its distance, or a wrong clock would prolong a chain.
+        let age = Timestamp::now().duration_since(chain.began).unsigned_abs();
+        if previous.recipients() != store.recipients.names {
+            BackupKind::RecipientsChanged
+        } else if source.origin.auth.is_none() {
+            BackupKind::AuthUnknown
+        } else if source.origin.auth != previous.origin.auth {
+            BackupKind::AuthChanged
+        } else if source.origin.v2_index != previous.origin.v2_index {
+            BackupKind::V2Changed
+        } else if source.origin.limits_sha256 != previous.origin.limits_sha256 {
+            BackupKind::LimitsChanged
+        } else if source.origin.registry_version != previous.origin.registry_version {
+            BackupKind::RegistryChanged
+        } else if age >= options.full_every {
+            BackupKind::Due
+        } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_BYTES_ALLOWED) {
+            BackupKind::ChainTooLarge
+        } else {
+            BackupKind::Changes
+        }
+    }
 }
 
 /// A forgotten flag must not put plain data into a store that was chosen for encrypted data.
@@ -139,54 +299,6 @@ async fn seal(
         (backup.sample, backup.encryption) = (None, Some(Encryption { recipients, authorities }));
     }
     Ok(())
-}
-
-/// The backups of a cluster that has lost its data must not displace the good ones.
-fn new_history(
-    store: &Store,
-    source: &Source,
-    previous: &Manifest,
-    options: SaveOptions,
-) -> Result<BackupKind, Error> {
-    if options.allow_new_cluster {
-        return Ok(BackupKind::NewHistory);
-    }
-    let (stored, current) = (&previous.origin.cluster_id, &source.origin.cluster_id);
-    Err(Error(format!(
-        "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the endpoint \
-         does not continue them; if it was restored or replaced on purpose, pass --new-cluster{}",
-        store.describe(""),
-        if options.is_unattended { " to one `etcdctl backup save`" } else { "" }
-    )))
-}
-
-/// The kind of a backup that continues the history of `previous`.
-fn next_kind(
-    source: &Source,
-    catalog: &Catalog<'_>,
-    previous: &Manifest,
-    options: SaveOptions,
-) -> BackupKind {
-    let chain = &previous.chain;
-    if !catalog.is_complete(previous) {
-        BackupKind::ChainIncomplete
-    } else if source.origin.auth.is_none() {
-        BackupKind::AuthUnknown
-    } else if source.origin.auth != previous.origin.auth {
-        BackupKind::AuthChanged
-    } else if source.origin.v2_index != previous.origin.v2_index {
-        BackupKind::V2Changed
-    } else if source.origin.limits_sha256 != previous.origin.limits_sha256 {
-        BackupKind::LimitsChanged
-    } else if source.origin.registry_version != previous.origin.registry_version {
-        BackupKind::RegistryChanged
-    } else if age(chain.began) >= options.full_every {
-        BackupKind::Due
-    } else if chain.changes_bytes > chain.snapshot_bytes.max(CHANGES_BYTES_ALLOWED) {
-        BackupKind::ChainTooLarge
-    } else {
-        BackupKind::Changes
-    }
 }
 
 /// The manifest of a data file, as the beginning of a chain.
@@ -221,5 +333,6 @@ fn describe(
         origin: source.origin.clone(),
         sample,
         encryption: None,
+        extension: Extension::default(),
     })
 }

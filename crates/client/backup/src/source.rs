@@ -14,12 +14,13 @@ use proto::etcdserverpb::HashKvResponse;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
+use recovery::TimelineRelation;
+use recovery::succession::{Continuity, Provenance};
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
 use crate::database::{Input, KEY, LEASE, Leases, Output, TOMBSTONE, revision_key};
 use crate::error::Error;
-use crate::history::Continuity;
 use crate::manifest::{Manifest, Origin, Sample, sha256};
 use crate::pending::PendingFile;
 
@@ -37,6 +38,7 @@ pub(crate) struct Source {
     /// The revision of the cluster when the backup began.
     revision: i64,
     pub(crate) origin: Origin,
+    pub(crate) provenance: Provenance,
     pub(crate) facts: BackupFactsResponse,
 }
 
@@ -110,25 +112,27 @@ impl Source {
             registry_version,
             history,
         };
-        Ok(Self { client, revision: header.revision, origin, facts })
+        let provenance = Provenance {
+            timeline: facts.timeline.parse().map_err(|error| Error(format!("{error}")))?,
+            run: facts.run.clone(),
+            peer_urls: facts.peer_urls.clone(),
+            ..Provenance::default()
+        };
+        Ok(Self { client, revision: header.revision, origin, provenance, facts })
     }
 
-    /// Whether the member's history continues a backup. The cluster's ID does not decide this,
-    /// because a member that is restored or emptied keeps the ID if it has the same flags.
-    pub(crate) async fn continuity(&self, backup: &Manifest) -> Result<Continuity, Error> {
-        let Some(history) = &backup.origin.history else { return self.compare(backup).await };
-        // A cluster that was opened for etcd has lost its ID, and was not restored.
-        if self.facts.history != *history && !self.facts.restored_from.is_empty() {
-            return Ok(Continuity::Differs);
+    /// What the cluster is to a backup, by the history IDs of release 0.1.3.
+    pub(crate) fn legacy_relation(&self, backup: &Manifest) -> TimelineRelation {
+        match &backup.origin.history {
+            _ if self.facts.restored_from == backup.history() => TimelineRelation::Descendant,
+            Some(history) if *history != self.facts.history => TimelineRelation::Unrelated,
+            Some(_) => TimelineRelation::Same,
+            None => TimelineRelation::Unknown,
         }
-        Ok(match self.compare(backup).await? {
-            Continuity::Unknown if self.facts.history == *history => Continuity::Continues,
-            continuity => continuity,
-        })
     }
 
-    /// The same, by the data alone.
-    async fn compare(&self, backup: &Manifest) -> Result<Continuity, Error> {
+    /// Whether the member's data continues a backup.
+    pub(crate) async fn compare(&self, backup: &Manifest) -> Result<Continuity, Error> {
         if self.origin.cluster_id != backup.origin.cluster_id
             || self.origin.raft_index < backup.origin.raft_index
             || self.revision < backup.revision

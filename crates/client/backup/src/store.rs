@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::bucket::{Bucket, BucketOptions, Listed};
 use crate::database::{self, Input};
 use crate::encryption::{Identities, Recipients};
-use crate::error::Error;
+use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
 use crate::pending::{PendingFile, sync_parent};
 
@@ -73,14 +73,14 @@ impl Store {
         self.identities.unseal(&encryption.authorities).map_err(|error| undecrypted(backup, &error))
     }
 
-    /// Records that `owner` founds a cluster from this backup. If another one has come first,
+    /// Records that `owner` restores a cluster that follows this backup. If another one was first,
     /// returns that owner and the address of its record.
     pub async fn reserve_restore(
         &self,
         backup: &Manifest,
         owner: &str,
     ) -> Result<Option<(String, String)>, Error> {
-        let name = format!("restore-{}-{:.12}", backup.number, backup.sha256);
+        let name = reservation_name(backup);
         let (mut pauses, mut failure) = (RESERVE_PAUSES.into_iter(), None);
         loop {
             match (self.read(&name).await, pauses.next()) {
@@ -133,6 +133,7 @@ impl Store {
         let listed = |entry: DirEntry| Listed {
             name: entry.file_name().display().to_string(),
             written_s: 0,
+            bytes: fs::metadata(entry.path()).ok().map(|about| about.len()),
         };
         match &self.location {
             StoreLocation::Directory(path) => fs::read_dir(path)
@@ -209,7 +210,7 @@ impl Store {
     pub(crate) async fn fetch(
         &self,
         backup: &Manifest,
-    ) -> Result<(PathBuf, Option<PendingFile>), Error> {
+    ) -> Result<(PathBuf, Option<PendingFile>), ReadFailure> {
         let (path, copy) = match &self.location {
             StoreLocation::Directory(path) => (path.join(&backup.file), None),
             StoreLocation::Bucket(bucket) => {
@@ -219,7 +220,7 @@ impl Store {
             }
         };
         let name = self.describe(&backup.file);
-        let damaged = |why| Err(Error(format!("{name} is damaged: {why}")));
+        let damaged = |why| Err(ReadFailure::Damaged(Error(format!("{name} is damaged: {why}"))));
         let length = path.metadata().map_err(Error::file("read", &path))?.len();
         if length != backup.bytes {
             return damaged(format!("it has {length} bytes instead of {}", backup.bytes));
@@ -247,6 +248,11 @@ impl Store {
             StoreLocation::Bucket(bucket) => bucket.delete(name).await,
         }
     }
+}
+
+/// The name of the record of [`Store::reserve_restore`].
+pub(crate) fn reservation_name(backup: &Manifest) -> String {
+    format!("restore-{}-{:.12}", backup.number, backup.sha256)
 }
 
 /// A file of root goes to the owner of the directory, whose next backup must read it.

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::catalog::RestorePoint;
 use crate::error::Error;
 use crate::pending::PendingFile;
-use crate::restore::{Auth, Restored, merge};
+use crate::restore::{Auth, RestoreOptions, Restored, merge};
 use crate::source::is_former_hash;
 use crate::store::Store;
 
@@ -67,7 +67,8 @@ pub async fn verify(store: &Store, moment: RestorePoint) -> Result<Verified, Err
     let home = directory.path();
 
     let snapshot = PendingFile::beside(&home.join("snapshot"))?;
-    let restored = merge(store, moment, &snapshot, LEASE_TTL_S, Auth::Disabled).await?;
+    let restored =
+        merge(store, &snapshot, RestoreOptions::new(moment, LEASE_TTL_S), Auth::Disabled).await?;
     let mut command = Command::new(etcdutl);
     command.args(["snapshot", "restore"]).arg(snapshot.path());
     Process::start(command, home)?.finish().await?;

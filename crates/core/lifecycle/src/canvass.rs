@@ -8,7 +8,8 @@
 //! | | that cluster does not list it | is added as a learner |
 //! | | all founders answer, and a cluster lists it as a new voter | takes that place |
 //! | | all founders, and all other known machines, are empty | founds, if it is the first founder |
-//! | a member | the cluster lists that member | continues, with a repair |
+//! | a member | the cluster is on another timeline | waits |
+//! | | the cluster lists that member | continues, with a repair |
 //! | | the autopilot has replaced it | sets its data aside |
 //! | | an operator has removed it | ends |
 //!
@@ -20,6 +21,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use raftlog::Identity;
+use recovery::Timeline;
+use recovery::fencing::accepts_removal;
 use serde::{Deserialize, Serialize};
 use state::Member;
 use units::{ClusterId, NodeId};
@@ -67,6 +70,9 @@ pub struct ClusterReport {
     pub members: Vec<Member>,
     /// The former members that may return.
     pub replaced: Vec<u64>,
+    /// The member's timeline.
+    #[serde(default)]
+    pub timeline: Timeline,
 }
 
 /// The answers of one round.
@@ -74,6 +80,8 @@ pub struct ClusterReport {
 pub struct Canvass {
     /// The peer URLs of this member.
     pub urls: Vec<String>,
+    /// The timeline of its data.
+    pub timeline: Timeline,
     /// The sorted peer URLs of the founders.
     pub founders: Vec<String>,
     /// The answer at each address, or why there is none. This machine answers, too.
@@ -101,13 +109,19 @@ impl Canvass {
     }
 
     pub(crate) fn decide(&self, holding: Holding) -> Course {
-        let current = || self.running().filter(|(_, report)| report.has_quorum);
+        let is_own = |report: &ClusterReport| {
+            holding == Holding::Nothing || accepts_removal(&self.timeline, &report.timeline)
+        };
+        let current = || self.running().filter(|(_, report)| report.has_quorum && is_own(report));
         let Some((address, report)) = current().max_by_key(|(_, report)| report.admits) else {
             let course = (holding == Holding::Nothing).then(|| self.without_quorum()).flatten();
             return course.unwrap_or_else(|| Course::Wait(self.missing(holding)));
         };
         let cluster = ClusterId(report.cluster);
-        if let Some((other, _)) = current().find(|(_, other)| other.cluster != cluster.0) {
+        let differs = |other: &ClusterReport| {
+            other.cluster != cluster.0 || other.timeline.compare(&report.timeline).differs()
+        };
+        if let Some((other, _)) = current().find(|(_, other)| differs(other)) {
             return Course::Wait(format!("one cluster: {address} and {other} run different ones"));
         }
         match holding {
@@ -162,6 +176,11 @@ impl Canvass {
             }
             Presence::Empty { member, .. } => Ok(member.clone()),
             Presence::Occupied(what) => Err(what.clone()),
+            Presence::Running(report) if report.has_quorum => Err(format!(
+                "runs cluster {} on another timeline, which this member joins only if you move its \
+                 data directory away",
+                ClusterId(report.cluster)
+            )),
             Presence::Running(report) => {
                 Err(format!("runs cluster {} without a quorum", ClusterId(report.cluster)))
             }
@@ -248,12 +267,13 @@ mod tests {
                     admits: true,
                     members,
                     replaced: vec![8],
+                    timeline: "a".parse().unwrap(),
                 })),
             };
             (id.to_string(), answer)
         };
         let answers = (1..).zip(letters.chars()).map(answer).collect();
-        Canvass { urls: vec![own.to_string()], founders, answers }
+        Canvass { urls: vec![own.to_string()], timeline: Timeline::default(), founders, answers }
     }
 
     #[test]
@@ -266,6 +286,15 @@ mod tests {
             founding.extend((1..=4).filter(founds).map(|own| format!("{own} {word}")));
         }
         assert_eq!(founding, ["1 eeee", "1 eeef"]);
+    }
+
+    #[test]
+    fn no_data_is_repaired_or_set_aside_for_another_timeline() {
+        let round = Canvass { timeline: "b".parse().unwrap(), ..round(2, "qoq") };
+        let logs = [2, 8, 9].map(|id| Identity { node: NodeId(id), cluster: ClusterId(7) });
+        for holding in logs.map(Holding::Log).into_iter().chain([Holding::Engine]) {
+            assert!(matches!(round.decide(holding), Course::Wait(_)), "{holding:?}");
+        }
     }
 
     #[test]

@@ -51,10 +51,16 @@ impl Forwarder {
     }
 
     /// The effect that sends the proposals to the leader of the term.
-    pub(crate) fn forward(&mut self, leader: NodeId, term: Term, group: Group) -> Effect {
+    pub(crate) fn forward(
+        &mut self,
+        leader: NodeId,
+        term: Term,
+        group: Group,
+        tag: &[u8],
+    ) -> Effect {
         self.number += 1;
         let binding = Binding::new(term, self.life, self.number);
-        let frame = frame::encode_bound(self.id, leader, binding, group.into_entries());
+        let frame = frame::encode_tagged_bound(self.id, leader, binding, group.into_entries(), tag);
         Effect::Send { to: leader, lane: Lane::Bulk, frame }
     }
 }

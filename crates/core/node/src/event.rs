@@ -1,10 +1,12 @@
 //! The events that a node's owner reports to it.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Marker, WriteTicket};
+use recovery::Timeline;
 use units::{ConfChange, Entry, Index, NodeId, Position, Term};
 
 use crate::Intake;
@@ -161,6 +163,8 @@ pub enum Event {
         /// The marker of that effect.
         marker: Marker,
     },
+    /// The applied state has this timeline. Messages from other timelines are dropped from now on.
+    Timeline(Arc<Timeline>),
     /// A [distrusting](crate::Node::distrusting) node may vote for a peer, and follow it.
     Trust {
         /// The peer; `None` stands for all.

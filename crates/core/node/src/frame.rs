@@ -125,17 +125,26 @@ pub enum FrameError {
 /// stream. `intake` is that of the sender.
 #[must_use]
 pub fn encode(message: &Message, intake: Intake) -> Bytes {
-    to_frame(VERSION, &with_intake(message, intake))
+    encode_tagged(message, intake, &[])
+}
+
+/// Like [`encode`], with the [tag](recovery::TimelineGate::tag) of the sender's timeline.
+pub(crate) fn encode_tagged(message: &Message, intake: Intake, tag: &[u8]) -> Bytes {
+    to_frame(VERSION, &with_intake(message, intake), tag)
 }
 
 /// Like [`encode`], but an append or a heartbeat also offers to take bound proposals.
 #[must_use]
 pub fn encode_with_offer(message: &Message, intake: Intake) -> Bytes {
+    encode_tagged_offer(message, intake, &[])
+}
+
+pub(crate) fn encode_tagged_offer(message: &Message, intake: Intake, tag: &[u8]) -> Bytes {
     let mut wire = with_intake(message, intake);
     if is_a_leaders(&message.body) {
         wire.reject_hint = Some(OFFER);
     }
-    to_frame(VERSION, &wire)
+    to_frame(VERSION, &wire, tag)
 }
 
 /// Encodes proposals for a leader that has offered to take bound ones.
@@ -146,10 +155,20 @@ pub fn encode_bound(
     binding: Binding,
     entries: Vec<(EntryKind, Bytes)>,
 ) -> Bytes {
+    encode_tagged_bound(from, to, binding, entries, &[])
+}
+
+pub(crate) fn encode_tagged_bound(
+    from: NodeId,
+    to: NodeId,
+    binding: Binding,
+    entries: Vec<(EntryKind, Bytes)>,
+    tag: &[u8],
+) -> Bytes {
     let mut wire = to_wire(&Message { from, to, term: None, body: Body::Propose { entries } });
     set_position(&mut wire, Position { term: binding.term, index: Index(binding.number) });
     wire.context = Some(Bytes::copy_from_slice(&binding.life.to_be_bytes()));
-    to_frame(VERSION_BOUND, &wire)
+    to_frame(VERSION_BOUND, &wire, tag)
 }
 
 /// Decodes a frame that `from` has sent to `to`. The second value tells whether the sender accepts
@@ -239,10 +258,11 @@ fn with_intake(message: &Message, intake: Intake) -> raftpb::Message {
     wire
 }
 
-fn to_frame(version: u8, wire: &raftpb::Message) -> Bytes {
-    let mut frame = Vec::with_capacity(1 + wire.encoded_len());
+fn to_frame(version: u8, wire: &raftpb::Message, tag: &[u8]) -> Bytes {
+    let mut frame = Vec::with_capacity(1 + wire.encoded_len() + tag.len());
     frame.push(version);
     wire.encode_raw(&mut frame);
+    frame.extend_from_slice(tag);
     frame.into()
 }
 

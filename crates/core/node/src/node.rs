@@ -10,6 +10,7 @@ use bytes::Bytes;
 use consensus::{
     Body, Consensus, JournalEffect, JournalEvent, Leadership, Marker, Message, ReadTicket, Role,
 };
+use recovery::TimelineGate;
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time, planted};
 
 use crate::acknowledged::Acknowledged;
@@ -69,6 +70,7 @@ pub struct Node {
     acknowledged: Option<Acknowledged>,
     /// `None` if all peers are trusted.
     trust: Option<Trust>,
+    gate: TimelineGate,
     /// The last position that was handed to the state machine.
     committed: Position,
     /// The newest term whose leader accepts no commands.
@@ -138,6 +140,7 @@ impl Node {
             policy,
             acknowledged: Some(Acknowledged::before(&status)),
             trust: None,
+            gate: TimelineGate::default(),
             committed: start.applied.position,
             closed_term: None,
             proposals: Proposals::default(),
@@ -228,6 +231,7 @@ impl Node {
                 self.trim.trimmed(&marker);
                 self.hide(&marker);
             }
+            Event::Timeline(timeline) => self.gate = TimelineGate::new(&timeline),
             Event::Trust { peer: Some(peer) } => self.trust.iter_mut().for_each(|it| it.add(peer)),
             Event::Trust { peer: None } => self.trust = None,
             Event::Unreachable { peer } => self.consensus.unreachable(peer),
@@ -440,7 +444,12 @@ impl Node {
         let count = group.count();
         let result = match (&mut self.failover, route) {
             (Some(failover), Route::Bound { leader, term }) => {
-                self.effects.push_back(failover.forwarder.forward(leader, term, group));
+                self.effects.push_back(failover.forwarder.forward(
+                    leader,
+                    term,
+                    group,
+                    self.gate.tag(),
+                ));
                 Ok(())
             }
             _ => group.propose(self.now, &mut *self.consensus),
@@ -497,7 +506,7 @@ impl Node {
             self.frames_refused += 1;
             return;
         };
-        if !self.shares_history(&decoded.message) {
+        if !self.shares_history(&decoded.message, data) {
             return;
         }
         let term = decoded.message.term;
@@ -527,14 +536,23 @@ impl Node {
 
     /// Whether consensus may get a peer's message. Stops the member if the message shows that it
     /// has lost entries, or that the leader has.
-    fn shares_history(&mut self, message: &Message) -> bool {
+    fn shares_history(&mut self, message: &Message, frame: &[u8]) -> bool {
         let Some(acknowledged) = &self.acknowledged else { return false };
         if self.trust.as_ref().is_some_and(|trust| !trust.admits(message)) {
             return false;
         }
         let (leader, committed) = (message.from, self.committed);
         let is_current = self.policy.peers_elect && message.term >= Some(self.leadership.term);
-        let stop = if self.policy.peers_elect && self.is_from_rival(message) {
+        let stop = if !self.gate.admits(frame) {
+            // The first member of a cluster bootstraps it again if its disk is emptied.
+            let is_emptied = self.membership.is_sole_voter()
+                && matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. })
+                && self.gate.is_other_bootstrap(frame);
+            if !is_emptied {
+                return false;
+            }
+            Effect::RivalLeader { leader }
+        } else if self.policy.peers_elect && self.is_from_rival(message) {
             Effect::RivalLeader { leader }
         } else if let Some(index) = acknowledged.exceeded_by(message) {
             Effect::Outdated { leader, index }
@@ -716,7 +734,7 @@ impl Node {
             Ok(message)
                 if matches!(message.body, Body::Snapshot { .. })
                     && !self.snapshots.is_installing()
-                    && self.shares_history(&message) =>
+                    && self.shares_history(&message, header) =>
             {
                 // If consensus needs the snapshot, `drain` takes it from `offered`.
                 self.offered = Some(spool);
@@ -848,9 +866,9 @@ impl Node {
         let (to, intake) = (message.to, self.admission.intake());
         let frame = match &self.failover {
             Some(failover) if failover.acceptor.offers(message.term) => {
-                frame::encode_with_offer(message, intake)
+                frame::encode_tagged_offer(message, intake, self.gate.tag())
             }
-            _ => frame::encode(message, intake),
+            _ => frame::encode_tagged(message, intake, self.gate.tag()),
         };
         self.effects.push_back(if matches!(message.body, Body::Snapshot { .. }) {
             assert_eq!(

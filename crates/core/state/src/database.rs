@@ -30,12 +30,14 @@ use proto::limits::RECORD_KEY;
 use serde_json::json;
 use units::{NodeId, Revision};
 
-pub use self::loading::{Compactions, File, bump, compare, load, load_limits, set_members};
+pub use self::loading::{
+    Compactions, File, bump, compare, fork_timeline, load, load_limits, set_members,
+};
 pub use self::open::{OpenState, dump_open, stream_open, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
 use crate::records::limits::Limits;
-use crate::records::registry;
+use crate::records::{registry, timeline};
 use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
 pub use mvcc::Stored;
 
@@ -52,6 +54,8 @@ pub const LIMITS: &str = proto::limits::BUCKET;
 pub const META: &str = "meta";
 /// The bucket of the registry of the autopilot.
 pub const REGISTRY: &str = "etcdd_registry";
+/// The bucket of the timeline. etcd and releases up to 0.1.3 ignore it.
+pub const TIMELINE: &str = "etcdd_timeline";
 /// The bucket of the v2 store. The keys of its table can be too long for a bucket, so the records
 /// are numbered: number u64 BE → length of the key u32 BE · key · value.
 pub const V2: &str = "etcdd_v2";
@@ -91,7 +95,7 @@ enum Origin {
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// All buckets, sorted by name.
-const BUCKETS: [(&str, Origin); 13] = [
+const BUCKETS: [(&str, Origin); 14] = [
     ("alarm", Origin::Table(ALARMS)),
     (AUTH_BUCKET, Origin::Table(AUTH)),
     ("authRoles", Origin::Table(AUTH_ROLES)),
@@ -99,6 +103,7 @@ const BUCKETS: [(&str, Origin); 13] = [
     (CLUSTER, Origin::Computed(|_| Vec::new())),
     (LIMITS, Origin::Limits),
     (REGISTRY, Origin::Registry),
+    (TIMELINE, Origin::Computed(timeline_record)),
     (V2, Origin::V2),
     (KEY, Origin::Versions),
     ("lease", Origin::Table(LEASES)),
@@ -130,6 +135,7 @@ pub fn dump<E>(
             Origin::Limits => published.limits.is_empty(),
             Origin::Registry => published.registry.for_snapshot().is_none(),
             Origin::V2 => !published.v2.is_used,
+            _ if name == TIMELINE => published.level < Level::TIMELINES,
             Origin::Table(_) | Origin::Versions | Origin::Computed(_) => false,
         };
         if is_unused {
@@ -153,6 +159,9 @@ pub fn dump<E>(
 ///
 /// A fault of the engine.
 pub fn needed_level(view: &dyn View) -> Result<Level, Fault> {
+    if !timeline::open(view)?.is_unknown() {
+        return Ok(Level::TIMELINES);
+    }
     if registry::open(view)?.version > 0 {
         return Ok(Level::REGISTRY);
     }
@@ -222,6 +231,11 @@ fn members(published: &Published) -> Pairs {
 
 fn removed_members(published: &Published) -> Pairs {
     published.members.removed.iter().map(|id| (member_key(*id), b"removed".to_vec())).collect()
+}
+
+fn timeline_record(published: &Published) -> Pairs {
+    let text = format!("{}", published.timeline);
+    alloc::vec![(crate::tables::TIMELINE.to_vec(), text.into_bytes())]
 }
 
 fn meta(published: &Published) -> Pairs {

@@ -21,6 +21,7 @@
 //!   9   etcd's rules for reversed ranges and for hashes; one limit of learners for all members;
 //!       the version of etcd from which the cluster came
 //!  10   the registry of the autopilot (`records/registry.rs`)
+//!  11   timelines (`records/timeline.rs`)
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -46,7 +47,7 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(10);
+    pub const NEWEST: Self = Self(11);
 
     /// The level from which data directories have a file that makes etcd refuse them. Programs
     /// that do not know this level would take such a directory for etcd's.
@@ -67,13 +68,16 @@ impl Level {
     /// The level from which the registry of the autopilot can be changed.
     pub const REGISTRY: Self = Self(10);
 
+    /// The level from which the cluster has a timeline.
+    pub const TIMELINES: Self = Self(11);
+
     /// The level of a state that is restored or converted from etcd. It is the lowest that has
     /// users.
     pub(crate) const LOADED: Self = Self(2);
 
     /// What the levels above this one add, in words for an operator.
     pub fn later_features(self) -> impl Iterator<Item = &'static str> {
-        const FEATURES: [(u16, &str); 9] = [
+        const FEATURES: [(u16, &str); 10] = [
             (2, "users and roles"),
             (3, "downgrades"),
             (4, "keys above 32,493 bytes"),
@@ -83,6 +87,7 @@ impl Level {
             (9, "etcd's rules for reversed ranges and for hashes"),
             (9, "one limit of learners for all members"),
             (10, "the autopilot, and `member drain`"),
+            (11, "timelines, which detect split brain"),
         ];
         FEATURES.into_iter().filter(move |(level, _)| *level > self.0).map(|(_, feature)| feature)
     }

@@ -91,6 +91,7 @@ pub use records::downgrade::downgrade_to;
 pub use records::limits::Limits;
 pub use records::members::{Member, MemberChange, Members, bootstrap};
 pub use records::quota::{Quota, cost};
+pub use records::timeline::with_timeline;
 pub use records::users::{AuthCommandReport, TokenChange};
 pub use refusal::Refusal;
 pub use retention::Retention;

@@ -12,6 +12,7 @@ use mvcc::{Interval, Snapshot};
 use proto::OUT_OF_SERVICE;
 use proto::autopilotpb::Registry;
 use proto::inspectpb::UsageRequest;
+use recovery::Timeline;
 use units::{ConfState, NodeId, Position, planted};
 use v2store::Summary;
 
@@ -51,6 +52,7 @@ pub struct Published {
     pub(crate) attached: Arc<Attached>,
     pub(crate) limits: Arc<Limits>,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) timeline: Arc<Timeline>,
     pub(crate) v2: Summary,
     pub(crate) open_version: Option<Version>,
     pub(crate) floor: Option<Position>,
@@ -113,7 +115,8 @@ impl Published {
         };
         let level = known().map(|one| one.level).min().unwrap_or_default().max(self.level);
         let is_new = self.cluster_version != Some(version) || self.level != level;
-        is_new.then_some(CommonVersion { version, level })
+        let lacks_timeline = level >= Level::TIMELINES && self.timeline.id.is_none();
+        (is_new || lacks_timeline).then_some(CommonVersion { version, level })
     }
 
     /// The version that this member reports to etcd if the cluster is [open](crate::open); `None`
@@ -155,6 +158,12 @@ impl Published {
     #[must_use]
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
+    }
+
+    /// The cluster's timeline. States share it while it does not change.
+    #[must_use]
+    pub fn timeline(&self) -> &Arc<Timeline> {
+        &self.timeline
     }
 
     /// The quotas of prefixes with their usage, and the limits of users. This does not read the

@@ -8,4 +8,5 @@ pub(crate) mod members;
 pub(crate) mod out_of_service;
 pub(crate) mod quota;
 pub(crate) mod registry;
+pub(crate) mod timeline;
 pub(crate) mod users;

@@ -17,6 +17,7 @@
 //!                    "quota/" · prefix → proto::limits::PrefixQuota, with its usage
 //!                    "user/" · name → proto::limits::UserLimit
 //!                    "registry"     → proto::autopilotpb::Registry
+//!                    "timeline"     → the text form of recovery::Timeline
 //!   members          id, 16 hexadecimal digits → JSON, as in etcd's file
 //!   members-removed  id, 16 hexadecimal digits → "removed", as in etcd's file
 //!   auth             "authEnabled" → one byte, "authRevision" → u64 BE, as in etcd's file
@@ -75,6 +76,7 @@ pub(crate) const FLOOR: &[u8] = b"floor";
 pub(crate) const V2_INDEX: &[u8] = b"v2Index";
 pub(crate) const QUOTA: &[u8] = b"quota/";
 pub(crate) const REGISTRY: &[u8] = b"registry";
+pub(crate) const TIMELINE: &[u8] = b"timeline";
 pub(crate) const USER_LIMIT: &[u8] = b"user/";
 
 /// Whether a record has the revision of users and roles before their first change. etcd stores it,

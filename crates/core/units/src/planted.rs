@@ -128,6 +128,15 @@ bugs! {
     ApiReadsLocally => "A linearizable range does not ask the leader.",
     ApiRenewsLocally => "A keep-alive is answered without the leader.",
     ApiRepeatsWrite => "A proposed write fails with the error after which clients repeat it.",
+
+    CopyTakesBackups => "A copy at other addresses saves into the original's backup target.",
+    EmptyMemberForced => "An empty member with `--force-new-cluster` bootstraps a cluster.",
+    FenceForgotten => "A member forgets at a restart that it has found a successor timeline.",
+    ForceRepeated => "`--force-new-cluster` acts at every start.",
+    OtherTimelineRemoves => "A member accepts its removal from a peer on another timeline.",
+    TimelineUnchecked => "A member accepts the messages of another timeline.",
+    UnknownContinuesChain => "A backup extends a chain with which it cannot be compared.",
+    WallClockPrunes => "Retention relies on the wall clock alone.",
 }
 
 /// The number of the planted bug plus 1, or 0 if no bug is planted.

@@ -8,6 +8,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use proto::upgradepb::{MemberRelease, StatusResponse};
+use recovery::TimelineId;
 use state::{CommonVersion, Level};
 use units::NodeId;
 
@@ -19,6 +20,7 @@ use crate::io::Io;
 use crate::question::{Answer, Question};
 use crate::request_error::RequestError;
 use crate::survey::{Answers, Survey, is_unknown, level};
+use crate::versions::version_command;
 
 /// The most requests that run at once. Each `doctor` makes one.
 const REQUESTS_MAX: usize = 16;
@@ -105,7 +107,8 @@ impl Request {
                         return Some(Ok(status));
                     };
                     (status.level, status.waiting) = (level.0.into(), Vec::new());
-                    let command = CommonVersion { version, level }.command_at(present);
+                    let (common, id) = (CommonVersion { version, level }, TimelineId(io.draw_id()));
+                    let command = version_command(&facts.state, common, id);
                     Phase::Proposing(io.propose_urgently(command), status)
                 }
                 Phase::Proposing(task, status) => {

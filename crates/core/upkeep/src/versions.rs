@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use state::{Command, Common, Published, Version, downgrade_to};
+use recovery::TimelineId;
+use state::{Command, Common, Level, Published, Version, downgrade_to, with_timeline};
 use tracing::{info, warn};
 use units::{NodeId, Term, Time, planted};
 
@@ -41,6 +42,15 @@ pub fn is_published(state: &Published, node: NodeId, name: &str, client_urls: &[
 #[must_use]
 pub fn short_version(version: Version) -> String {
     format!("{}.{}", version.major, version.minor)
+}
+
+/// The command that sets a version and a level. If the cluster needs a timeline, it gets this ID.
+pub(crate) fn version_command(state: &Published, common: Common, id: TimelineId) -> Command {
+    let command = common.command_at(state.level);
+    if common.level < Level::TIMELINES && state.cluster_version.is_some() {
+        return command;
+    }
+    with_timeline(command, &state.timeline().or_id(id))
 }
 
 /// Proposes this member's name and client URLs until they are applied.
@@ -98,6 +108,9 @@ impl Publication {
 #[derive(Default)]
 pub(crate) struct Agreement {
     restored: Restored,
+    /// The last timeline that this member has seen. If the cluster is opened for etcd and closed
+    /// again, the ID is reused, because a member that lags may not have dropped it.
+    timeline: Option<TimelineId>,
     /// Whether a member has not named its level in the last round.
     has_missed_level: bool,
     /// The term of the last round.
@@ -155,6 +168,7 @@ impl Agreement {
         {
             self.restored = Restored::Until(io.now + RESTORED_FOR);
         }
+        self.timeline = facts.state.timeline().id.or(self.timeline);
         let may_raise = self.may_raise(io.now, facts);
         self.phase = match &mut self.phase {
             AgreementPhase::Following => {
@@ -230,7 +244,8 @@ impl Agreement {
             }
             Some(_) => {}
         }
-        let command = common.command_at(facts.state.level);
+        let id = self.timeline.unwrap_or_else(|| TimelineId(io.draw_id()));
+        let command = version_command(&facts.state, common, id);
         AgreementPhase::Proposing(io.propose(command, Some(self.term)), new)
     }
 }

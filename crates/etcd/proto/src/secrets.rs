@@ -28,7 +28,7 @@ shown! {
     AuthUserChangePasswordRequest: name;
     AuthenticateRequest: name;
     AuthenticateResponse: header;
-    BackupFactsResponse: registry_version history restored_from;
+    BackupFactsResponse: registry_version history restored_from timeline run peer_urls;
     InternalAuthenticateRequest: name;
     TokenCreateResponse: ;
     User: name roles options;

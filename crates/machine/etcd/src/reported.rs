@@ -12,6 +12,7 @@ pub(crate) struct ClusterFacts {
     versions: (Option<Version>, Option<Version>, Level),
     open_version: Option<Version>,
     registry_version: u64,
+    has_timeline: bool,
     /// The revision of users and roles, and whether they are enabled. Only in an open cluster.
     accounts: Option<(u64, bool)>,
     is_out_of_service: bool,
@@ -29,6 +30,7 @@ impl ClusterFacts {
             versions,
             open_version,
             registry_version,
+            has_timeline: state.timeline().id.is_some(),
             accounts,
             is_out_of_service,
         }
@@ -41,6 +43,7 @@ impl ClusterFacts {
             || self.versions != (state.cluster_version, state.downgrade, state.level)
             || self.open_version != state.open_version()
             || self.registry_version != state.registry().version
+            || self.has_timeline != state.timeline().id.is_some()
             || self.accounts != accounts(state)
             || self.is_out_of_service != state.out_of_service().is_some()
     }

@@ -7,7 +7,8 @@ mod mounts;
 mod restore;
 mod schedule;
 mod target;
+mod target_state;
 
-pub use restore::{has_any, restore};
+pub use restore::{check_flags, has_any, must_restore, restore, restore_point};
 pub use schedule::Schedule;
-pub use target::{check, open, open_to_restore};
+pub use target::{open, open_to_restore};

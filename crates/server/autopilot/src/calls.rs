@@ -44,7 +44,10 @@ impl Autopilot for Pilot {
                 has_autopilot: answers.get(id).is_some_and(has_autopilot),
             })
         });
+        let (timeline, conflicts) = self.timeline_statuses();
         Ok(message!(pb::StatusResponse {
+            timeline: Some(timeline),
+            conflicts: conflicts,
             registry: Some((*registry).clone()),
             members: members.collect()
         }))
@@ -204,8 +207,19 @@ impl Autopilot for Pilot {
             true => json(&Heritage { authorities: self.authorities()?, peers: self.peer_urls() }),
             false => String::new(),
         };
-        let (registry, _) = self.cluster();
+        let (state, own) = (self.handle.published(), self.handle.identity().node.0);
+        // A cloned member is still registered with the URLs of the original.
+        let others = state.members.current.values().filter(|member| member.id != own);
+        let mut peer_urls = self.config.advertise_peer_urls.to_strings();
+        peer_urls.extend(others.flat_map(|member| member.peer_urls.clone()));
+        peer_urls.sort();
+        // Below this level, the cluster may still drop its timeline.
+        let timeline = (state.level >= Level::TIMELINES).then(|| state.timeline().to_string());
+        let registry = state.registry();
         Ok(message!(pb::BackupFactsResponse {
+            timeline: timeline.unwrap_or_default(),
+            run: self.run.id.clone(),
+            peer_urls: peer_urls,
             // A drain alone leaves nothing that a backup would miss.
             registry_version: registry.for_snapshot().map_or(0, |kept| kept.version),
             history: registry.history.clone(),

@@ -101,6 +101,7 @@ pub fn follow_revocations(pilot: Pilot, acceptors: Vec<Revocations>) -> impl Fut
 /// Passes the certificates that are revoked at present to these acceptors.
 pub fn revoke(pilot: &Pilot, acceptors: &[Revocations]) {
     let (registry, _) = pilot.cluster();
+    pilot.observe_registry(&registry);
     let machines = registry.machines.iter().filter(|it| it.is_revoked);
     let users = registry.certificates.iter().filter(|it| it.is_revoked).map(|it| it.serial.clone());
     let serials = BTreeSet::from_iter(machines.map(|it| pki::serial_of(&it.hash)).chain(users));

@@ -17,6 +17,7 @@ use axum::routing::{get, put};
 use futures_util::future::join_all;
 use pki::{Authority, Credential, Issued, MachineDir, MachineKeys, PublicKeys};
 use proto::autopilotpb::{Machine, Registry};
+use recovery::Timeline;
 use serde::{Deserialize, Serialize};
 use state::Members;
 use tonic::{Code, Status};
@@ -26,7 +27,7 @@ use urls::Url;
 
 pub use crate::exchange::GUEST_PROTOCOL;
 use crate::exchange::{GREETING_PATH, answer, guest, guest_connector, json, request};
-use crate::lineage::{Greeting, Lineage};
+use crate::lineage::{Greeting, Lineage, recorded_timeline};
 use crate::pilot::{Pilot, from_now};
 
 const CERTIFICATES_PATH: &str = "/certificates";
@@ -52,6 +53,8 @@ struct Application {
     keys: PublicKeys,
     /// The cluster whose data the machine has.
     cluster: Option<String>,
+    #[serde(default)]
+    timeline: Timeline,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -121,7 +124,9 @@ pub async fn apply(
     let (keys, credential) = (MachineKeys::generate()?, directory.credential()?);
     let token_secret = token_secret.map(str::to_owned);
     let cluster = Lineage::read(data_dir).map(|it| it.cluster);
-    let body = json(&Application { credential, token_secret, keys: keys.public(), cluster });
+    let timeline = recorded_timeline(data_dir).map_err(EnrolmentError::Unavailable)?;
+    let body =
+        json(&Application { credential, token_secret, keys: keys.public(), cluster, timeline });
     let connector = guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
     let mut failures = Vec::new();
     for url in peers.iter().filter(|url| url.is_secure()) {
@@ -203,8 +208,10 @@ async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
     if !pilot.has_quorum().await {
         return Err(Status::unavailable("this member reaches no quorum"));
     }
-    // Otherwise a restored cluster would take the keys from the voters of the former one.
-    if application.cluster.as_ref().is_some_and(|id| *id != Lineage::of(pilot).cluster) {
+    // Otherwise a restored or forced cluster would take the keys from the voters of the former one.
+    if application.cluster.as_ref().is_some_and(|id| *id != Lineage::of(pilot).cluster)
+        || application.timeline.compare(&pilot.timeline_report().timeline).differs()
+    {
         return Err(Status::unavailable(
             "it runs another cluster than that of this machine's data",
         ));

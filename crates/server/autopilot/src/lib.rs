@@ -1,7 +1,7 @@
 //! What a member does with sockets, files and clocks for a cluster that looks after itself.
 //!
-//! `lifecycle::canvass` decides how a member starts, and `upkeep` chooses the voters and the
-//! leader.
+//! `lifecycle::canvass` decides how a member starts, `upkeep` chooses the voters and the leader,
+//! and `recovery` decides about timelines and backups.
 //!
 //! | module | job |
 //! |---|---|
@@ -9,6 +9,7 @@
 //! | [`enrolment`] | gives certificates to machines with a token or a credential |
 //! | [`certificates`] | renews a machine's certificates, and applies revocations |
 //! | [`lineage`] | keeps a cluster apart from one that was restored from it |
+//! | [`conflicts`] | shows the member's timeline, and the others that it has found |
 //! | `backups` | saves backups while the member leads, and restores one |
 //! | `calls`, `drain`, `events` | the service `etcdd.autopilot.v1` |
 //!
@@ -26,6 +27,7 @@
 pub mod backups;
 mod calls;
 pub mod certificates;
+pub mod conflicts;
 mod drain;
 pub mod enrolment;
 mod events;

@@ -1,12 +1,16 @@
 //! Keeps a cluster apart from one that was restored from it. Both have the same authorities and
 //! addresses, so clients would scatter their writes over them.
+//!
+//! Fencing comes first. This covers backups without a timeline, and a restore on a replica.
 
 use std::path::Path;
 use std::time::Duration;
 
 use config::Config;
+use datadir::RecoveryFiles;
 use futures_util::future::join_all;
 use pki::MachineDir;
+use recovery::Timeline;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use urls::Url;
@@ -62,6 +66,11 @@ pub async fn check_not_restored(config: &Config) -> Result<(), String> {
 /// When one does.
 pub async fn check_same(directory: &MachineDir, data: &Path, peers: &[Url]) -> Result<(), String> {
     check(directory, data, peers, |_, _| true).await
+}
+
+/// The timeline of the data in this directory.
+pub(crate) fn recorded_timeline(data: &Path) -> Result<Timeline, String> {
+    Ok(RecoveryFiles::at(data).timeline().map_err(|error| error.to_string())?.timeline)
 }
 
 impl Lineage {

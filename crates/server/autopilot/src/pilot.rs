@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use config::Config;
 use futures_util::future::join_all;
 use host::Handle;
+use parking_lot::Mutex;
 use pki::{Authorities, MachineDir};
 use proto::autopilotpb::Registry;
+use recovery::fencing::TimelineReport;
+use recovery::retention::{VersionTimer, keeps_credential};
 use serde::{Deserialize, Serialize};
 use state::{Members, Refusal};
 use tokio::time::timeout;
@@ -25,6 +28,15 @@ pub const VOTERS_MAX: u32 = 9;
 pub struct Pilot {
     pub(crate) handle: Handle,
     pub(crate) config: Arc<Config>,
+    pub(crate) run: Arc<MemberRun>,
+}
+
+/// What the pilot knows only until the member stops.
+pub(crate) struct MemberRun {
+    pub(crate) id: String,
+    pub(crate) began: Instant,
+    pub(crate) conflicts: Mutex<Vec<(String, TimelineReport)>>,
+    registry_timer: Mutex<VersionTimer>,
 }
 
 /// What an encrypted backup has besides the state.
@@ -40,7 +52,15 @@ impl Pilot {
     /// The pilot of this member.
     #[must_use]
     pub fn new(handle: &Handle, config: &Config) -> Self {
-        Self { handle: handle.clone(), config: Arc::new(config.clone()) }
+        let (conflicts, registry_timer) = Default::default();
+        let run =
+            MemberRun { id: pki::new_secret(), began: Instant::now(), conflicts, registry_timer };
+        Self { handle: handle.clone(), config: Arc::new(config.clone()), run: Arc::new(run) }
+    }
+
+    /// For how long this member has known this version of the registry.
+    pub(crate) fn observe_registry(&self, registry: &Registry) -> Duration {
+        self.run.registry_timer.lock().observe(registry.version, self.run.began.elapsed())
     }
 
     pub(crate) fn cluster(&self) -> (Arc<Registry>, Arc<Members>) {
@@ -61,13 +81,14 @@ impl Pilot {
     }
 
     /// Whether this member leads, or reaches its leader. A learner never forgets a lost leader.
-    pub(crate) fn is_led(&self) -> bool {
+    #[must_use]
+    pub fn is_led(&self) -> bool {
         let (handle, leader) = (&self.handle, self.handle.leading().leadership.leader);
         leader.is_some_and(|id| id == handle.identity().node || handle.connected(id).is_some())
     }
 
     /// Whether a quorum confirms at once that this member's state is current.
-    pub(crate) async fn has_quorum(&self) -> bool {
+    pub async fn has_quorum(&self) -> bool {
         let patience = self.config.election_timeout;
         self.handle.leading().leadership.leader.is_some()
             && matches!(timeout(patience, self.handle.linearize()).await, Ok(Ok(())))
@@ -93,11 +114,16 @@ impl Pilot {
         mut change: impl FnMut(&mut Registry, &Members) -> Result<T, Status>,
     ) -> Result<T, Status> {
         let changed = self.handle.change_registry(|registry, members| {
-            // A member whose clock is behind must still find a revocation.
-            let yesterday = from_now(Duration::ZERO) - 24 * 3_600;
-            registry.tokens.retain(|token| token.expires > yesterday);
-            registry.certificates.retain(|certificate| certificate.expires > yesterday);
-            change(registry, members)
+            let mut aged = registry.clone();
+            drop_expired(&mut aged, self.observe_registry(registry));
+            let mut changed = aged.clone();
+            let outcome = change(&mut changed, members);
+            // The countdowns alone are not worth a write, which would cause a full backup.
+            if changed != aged {
+                drop_expired(&mut changed, Duration::ZERO);
+                *registry = changed;
+            }
+            outcome
         });
         changed.await.map_err(|error| match error {
             host::Error::NotCapable => Status::failed_precondition(
@@ -126,6 +152,16 @@ impl Pilot {
         }
         directory.authorities().map_err(Status::internal)
     }
+}
+
+/// Advances the countdowns of tokens and certificates, or starts them.
+fn drop_expired(registry: &mut Registry, waited: Duration) {
+    let now = from_now(Duration::ZERO);
+    let keeps = |left_s: &mut Option<u64>, expires: i64| {
+        keeps_credential(left_s, waited, expires.saturating_sub(now))
+    };
+    registry.tokens.retain_mut(|it| keeps(&mut it.keep_seconds, it.expires));
+    registry.certificates.retain_mut(|it| keeps(&mut it.keep_seconds, it.expires));
 }
 
 /// A time in seconds since 1970.

@@ -24,8 +24,10 @@ use tonic::Status;
 use tracing::info;
 use urls::{Url, Urls, ids};
 
+use crate::conflicts;
 use crate::enrolment::is_valid;
 use crate::exchange::{Contact, answer, json, request};
+use crate::lineage::recorded_timeline;
 use crate::pilot::Pilot;
 
 const PATH: &str = "/autopilot";
@@ -63,7 +65,12 @@ pub fn starting_page(config: &Config, presence: watch::Receiver<Presence>) -> Ro
 pub fn pages(pilot: &Pilot) -> Router {
     let show = async |State(pilot): State<Pilot>| answer(Ok(report(&pilot).await));
     let add = async |State(pilot): State<Pilot>, body: Body| answer(admit(&pilot, body).await);
-    Router::new().route(PATH, get(show)).route(MEMBERS_PATH, put(add)).with_state(pilot.clone())
+    let timeline = async |State(pilot): State<Pilot>| json(&pilot.timeline_report());
+    Router::new()
+        .route(PATH, get(show))
+        .route(conflicts::PATH, get(timeline))
+        .route(MEMBERS_PATH, put(add))
+        .with_state(pilot.clone())
 }
 
 /// Asks all known machines at the same time.
@@ -93,6 +100,7 @@ pub async fn canvass(config: &Config, connector: &Connector) -> Result<Canvass, 
     };
     let answers = join_all(contacts.into_iter().map(ask)).await;
     Ok(Canvass {
+        timeline: recorded_timeline(&config.data_dir)?,
         urls: config.advertise_peer_urls.to_strings(),
         founders: founders(config),
         answers,
@@ -102,7 +110,10 @@ pub async fn canvass(config: &Config, connector: &Connector) -> Result<Canvass, 
 /// Returns when the cluster has removed this member while it was cut off. Only former peers would
 /// tell it that, and all of them may be gone.
 pub async fn until_excluded(pilot: &Pilot, connector: &Connector) {
-    let excludes = |round: Canvass| round.excludes(pilot.handle.identity());
+    let excludes = |round: Canvass| {
+        Canvass { timeline: pilot.timeline_report().timeline, ..round }
+            .excludes(pilot.handle.identity())
+    };
     while pilot.is_led() || !canvass(&pilot.config, connector).await.is_ok_and(excludes) {
         sleep(DOUBT_EVERY * pilot.config.election_timeout).await;
     }
@@ -168,6 +179,7 @@ async fn report(pilot: &Pilot) -> Shown {
         admits: pilot.config.cluster.autopilot.is_on,
         members: members.current.values().cloned().collect(),
         replaced: registry.replaced.clone(),
+        timeline: pilot.timeline_report().timeline,
     });
     Shown { cluster_name: cluster_name(&pilot.config), presence }
 }

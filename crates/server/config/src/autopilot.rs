@@ -28,6 +28,8 @@ pub struct AutopilotConfig {
     pub replace_after: Duration,
     /// `--autopilot-restore`
     pub restores: bool,
+    /// What such a restore reads.
+    pub restore: RestoreConfig,
     /// The flags for backups; `None` without a target.
     pub backups: Option<BackupConfig>,
     /// `--certificate-life`
@@ -36,6 +38,24 @@ pub struct AutopilotConfig {
     pub leader_priority: i64,
     /// `--machine-dir`
     pub machine_dir: Option<PathBuf>,
+}
+
+/// Which state is restored. The default is the newest backup in the member's own target.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RestoreConfig {
+    /// `--autopilot-restore-from`
+    pub source: Option<String>,
+    /// `--autopilot-restore-number`
+    pub number: Option<i64>,
+    /// `--autopilot-restore-rev`
+    pub revision: Option<i64>,
+    /// `--autopilot-restore-time`
+    pub time: Option<String>,
+    /// `--autopilot-restore-skip-hash-check`
+    pub skips_hash_check: bool,
+    /// Whether `etcdd init` restores. It has no log, so progress goes to standard error.
+    pub is_interactive: bool,
 }
 
 /// The backups that a cluster saves by itself.
@@ -70,13 +90,23 @@ impl AutopilotConfig {
                 .ok_or_else(|| format!("--{flag} must be at least {}", go::format_duration(min)))
         };
         let recipients = settings.text("backup-encrypt-to").split_terminator(',');
+        let text = |flag| Some(settings.text(flag).to_owned()).filter(|it| !it.is_empty());
+        let number = |flag| Some(settings.int(flag)).filter(|it| *it != 0);
+        let restore = RestoreConfig {
+            source: text("autopilot-restore-from"),
+            number: number("autopilot-restore-number"),
+            revision: number("autopilot-restore-rev"),
+            time: text("autopilot-restore-time"),
+            skips_hash_check: settings.bool("autopilot-restore-skip-hash-check"),
+            is_interactive: false,
+        };
         let backups = BackupConfig {
-            target: settings.text("backup-target").to_owned(),
+            target: text("backup-target").or(restore.source.clone()).unwrap_or_default(),
             interval: at_least("backup-interval", PERIOD_MIN)?,
             keep_for: at_least("backup-keep-for", PERIOD_MIN)?,
             recipients: recipients.map(|one| one.trim().to_owned()).collect(),
             identity_file: path("backup-identity-file"),
-            saves: true,
+            saves: text("backup-target").is_some(),
         };
         if backups.recipients.iter().any(|one| !one.starts_with("age1")) {
             // The value is not shown, because it may be a private key.
@@ -88,6 +118,7 @@ impl AutopilotConfig {
             peers: peer_urls(settings, "autopilot-peers")?,
             replace_after: at_least("autopilot-replace-after", PERIOD_MIN)?,
             restores: settings.bool("autopilot-restore"),
+            restore,
             backups: (!backups.target.is_empty()).then_some(backups),
             certificate_life: at_least("certificate-life", LIFE_MIN)?,
             leader_priority: settings.int("leader-priority"),
@@ -106,7 +137,15 @@ fn check_combinations(settings: &Settings) -> Result<(), String> {
         ("machine-dir", "autopilot"),
         ("autopilot", "auto-repair"),
         ("autopilot-restore", "autopilot-founders"),
-        ("autopilot-restore", "backup-target"),
+        (
+            "autopilot-restore",
+            if is_set("autopilot-restore-from") { "autopilot" } else { "backup-target" },
+        ),
+        ("autopilot-restore-from", "autopilot-restore"),
+        ("autopilot-restore-number", "autopilot-restore"),
+        ("autopilot-restore-rev", "autopilot-restore"),
+        ("autopilot-restore-skip-hash-check", "autopilot-restore"),
+        ("autopilot-restore-time", "autopilot-restore"),
         ("backup-encrypt-to", "backup-target"),
         ("backup-interval", "backup-target"),
         ("backup-keep-for", "backup-target"),

@@ -41,6 +41,8 @@ pub struct ClusterConfig {
     pub enable_v2: bool,
     /// `--force-new-cluster`
     pub force_new: bool,
+    /// `--force-new-cluster-again`
+    pub force_again: String,
     /// `--corrupt-check-time`; `None` disables the check.
     pub corrupt_check_interval: Option<Duration>,
     /// The feature gate `CompactHashCheck`.
@@ -96,6 +98,7 @@ impl ClusterConfig {
             enable_console: settings.bool("enable-console"),
             enable_v2: settings.bool("enable-v2"),
             force_new: settings.bool("force-new-cluster"),
+            force_again: settings.text("force-new-cluster-again").to_owned(),
             corrupt_check_interval: interval(settings, "corrupt-check-time")?,
             compact_hash_check: settings.gates().is_on("CompactHashCheck"),
             compact_hash_check_interval: interval(settings, "compact-hash-check-time")?

@@ -52,7 +52,7 @@ mod yaml;
 
 pub use self::config::{ClusterState, Config, LeaseCheckpoints};
 pub use advertise::host_name;
-pub use autopilot::{AutopilotConfig, BackupConfig};
+pub use autopilot::{AutopilotConfig, BackupConfig, RestoreConfig};
 pub use cluster::{ClusterConfig, JournalConfig, listing};
 pub use compaction::{AutoCompaction, CompactionSteps};
 pub use diagnostics::{DiagnosticsConfig, TracingConfig};

@@ -39,7 +39,7 @@ pub(crate) const IGNORED: [&str; 15] = [
 ];
 
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 144] = [
+pub(crate) static FLAGS: [Flag; 150] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -118,6 +118,41 @@ pub(crate) static FLAGS: [Flag; 144] = [
         "false",
         Group::Autopilot,
         "if all founders are empty, restore the newest backup instead of waiting",
+    ),
+    ours(
+        "autopilot-restore-from",
+        SettingType::Text,
+        "",
+        Group::Autopilot,
+        "directory or bucket to restore from, which is only read; default: --backup-target",
+    ),
+    ours(
+        "autopilot-restore-number",
+        SettingType::Int,
+        "0",
+        Group::Autopilot,
+        "restore the backup with this number",
+    ),
+    ours(
+        "autopilot-restore-rev",
+        SettingType::Int,
+        "0",
+        Group::Autopilot,
+        "restore exactly this revision",
+    ),
+    ours(
+        "autopilot-restore-skip-hash-check",
+        SettingType::Bool,
+        "false",
+        Group::Autopilot,
+        "accept a restored state that lacks the recorded HashKV",
+    ),
+    ours(
+        "autopilot-restore-time",
+        SettingType::Text,
+        "",
+        Group::Autopilot,
+        "restore the last backup up to this RFC 3339 time",
     ),
     ours(
         "backend",
@@ -497,6 +532,13 @@ pub(crate) static FLAGS: [Flag; 144] = [
         "false",
         Group::Unsafe,
         "restart as a one-member cluster",
+    ),
+    ours(
+        "force-new-cluster-again",
+        SettingType::Text,
+        "",
+        Group::Unsafe,
+        "token from the log that lets a leftover --force-new-cluster act once more",
     ),
     ours(
         "grpc-keepalive-interval",

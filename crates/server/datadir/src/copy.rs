@@ -11,8 +11,9 @@ use home::Lockable;
 use raftlog::Identity;
 use state::database::{CONSISTENT_INDEX, META, OpenState, TERM, set_members};
 use state::open::V2Content;
+use state::read::{former_hash_kv, hash_kv};
 use state::{Machine, Members, Version};
-use units::{Index, Position, Term};
+use units::{Index, Position, Revision, Term};
 
 use crate::convert::{LastState, Stopped, check_keeps};
 use crate::directory::refused;
@@ -63,6 +64,24 @@ impl StateCopy {
             database.load(&on_disk(parts)?, &Target::begin(scratch, &[])?, &mut |_| {})?;
         set_members(&*backend, &members, applied)?;
         Ok(Self { machine: machine::open(&backend, LEARNERS_MAX)?, identity: None })
+    }
+
+    /// Whether a member that is restored from a snapshot file has this `HashKV` at its newest
+    /// revision. The file is loaded into `scratch` only if reading it gives another hash.
+    ///
+    /// # Errors
+    ///
+    /// As [`of_snapshot`](Self::of_snapshot).
+    pub fn has_hash(parts: &Parts, file: &Path, scratch: &Path, hash: u32) -> Result<bool, Error> {
+        if crate::etcd::hash_kv(file, 0)?.hash == hash {
+            return Ok(true);
+        }
+        // Releases up to 0.1.2 have recorded hashes by other rules.
+        let mut machine = Self::of_snapshot(parts, file, scratch)?.machine;
+        machine::compact(&mut machine)?;
+        let state = machine.published();
+        let hashes = [hash_kv(state, Revision(0))?, former_hash_kv(state, Revision(0))?];
+        Ok(hashes.into_iter().flatten().any(|response| response.hash == hash))
     }
 
     /// Loads a snapshot of etcd as a member of an open cluster would.

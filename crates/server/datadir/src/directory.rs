@@ -40,6 +40,10 @@ pub use self::owner::shell_word;
 pub(crate) use self::owner::{COMMITTED, CONVERTING, LEAVING, Owner, write_placeholder};
 pub(crate) use home::sync_names as sync_directory;
 
+/// The files of `recovery_files.rs` in `member`.
+pub(crate) const TIMELINE: &str = "timeline.json";
+pub(crate) const FORCE_TOKEN: &str = "forced";
+
 /// Only the owner has access, as with etcd.
 pub(crate) const MODE: u32 = 0o700;
 

@@ -37,6 +37,7 @@ mod machine;
 mod ownership;
 mod parts;
 mod progress;
+mod recovery_files;
 mod repair;
 mod source;
 mod target;
@@ -54,6 +55,7 @@ pub use parts::{
     LogPart, LogSite, PartKind, Parts, random_id,
 };
 pub use progress::{Progress, Step, throttled};
+pub use recovery_files::RecoveryFiles;
 
 // A released name, which programs may still use.
 pub use self::PartKind as Kind;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use budget::Memory;
@@ -11,6 +12,7 @@ use state::Version;
 use upkeep::Checks;
 
 use crate::disks::{OpenJournal, Scratch};
+use crate::removal_claims::RemovalClaims;
 
 /// The default of [`Journaling::checkpoint_bytes_min`]. A new member reads and applies this much in
 /// about a second.
@@ -95,6 +97,9 @@ pub struct Resources {
     pub distrusts_peers: bool,
     /// The mark by which a start notices a stale log. Only a log that is synced can have one.
     pub high_water_mark: Option<home::HighWaterMark>,
+    /// Receives the claims of peers that this member was removed, while it has a timeline. Without
+    /// this, the member stops at the first claim.
+    pub removal_claims: Option<Arc<RemovalClaims>>,
 }
 
 impl Default for Resources {
@@ -104,6 +109,7 @@ impl Default for Resources {
             upkeep_slowdown: scheduler::DEFAULT_SLOWDOWN,
             distrusts_peers: false,
             high_water_mark: None,
+            removal_claims: None,
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::latest::Latest;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, SnapshotPurpose};
 use crate::queues::Queues;
+use crate::removal_claims::RemovalClaims;
 use crate::requests::Answers;
 use crate::shutdown::Shutdown;
 use crate::threads::Effects;
@@ -58,6 +59,7 @@ pub(crate) struct Recipients {
     pub(crate) answers: Arc<Answers>,
     pub(crate) runtime: Runtime,
     pub(crate) node: NodeId,
+    pub(crate) removal_claims: Option<Arc<RemovalClaims>>,
     /// Permits for answering questions of other members.
     pub(crate) questions: Arc<Semaphore>,
 }
@@ -107,6 +109,10 @@ impl Sink for Inbox {
 
     fn call(&self, _from: NodeId, request: Bytes, answer: Box<dyn Answer>) {
         let Some(member) = self.member() else { return };
+        // A hash from another timeline would raise the CORRUPT alarm, or start a repair.
+        if !member.latest.timeline_gate().admits(&request) {
+            return;
+        }
         let Some(question) = Question::from_wire(&request) else { return };
         let Ok(permit) = Arc::clone(&member.questions).try_acquire_owned() else { return };
         let runtime = member.runtime.clone();
@@ -174,9 +180,13 @@ impl Sink for Inbox {
         self.offer(Event::PeerDown { peer });
     }
 
-    fn removed(&self, _by: NodeId) {
-        if let Some(member) = self.member() {
-            member.shutdown.stop_removed();
+    fn removed(&self, by: NodeId) {
+        let Some(member) = self.member() else { return };
+        match &member.removal_claims {
+            Some(claims) if !member.latest.peek(|state| state.timeline().is_unknown()) => {
+                claims.add(by)
+            }
+            _ => member.shutdown.stop_removed(),
         }
     }
 

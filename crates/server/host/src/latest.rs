@@ -13,6 +13,7 @@ use metrics::Page;
 use node::{Leadership, Role};
 use parking_lot::Mutex;
 use raftlog::Identity;
+use recovery::TimelineGate;
 use state::Published;
 use tokio::sync::{Notify, watch};
 use tracing::info;
@@ -65,7 +66,7 @@ pub(crate) struct Latest {
     is_out_of_service: AtomicBool,
     history: Mutex<History>,
     pub(crate) events: Events,
-    /// Changes with the members and with the registry.
+    /// Changes with the members, the registry and the timeline.
     pub(crate) cluster_changed: watch::Sender<()>,
     pub(crate) probe: Mutex<ProbeState>,
     /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
@@ -118,6 +119,10 @@ impl Latest {
         field(&self.published.borrow())
     }
 
+    pub(crate) fn timeline_gate(&self) -> TimelineGate {
+        self.peek(|state| TimelineGate::new(state.timeline()))
+    }
+
     pub(crate) fn cluster_policy(&self) -> ClusterPolicy {
         self.peek(|state| ClusterPolicy::of(state))
     }
@@ -142,6 +147,7 @@ impl Latest {
         }
         if !Arc::ptr_eq(&former.members, &published.members)
             || !Arc::ptr_eq(former.registry(), published.registry())
+            || !Arc::ptr_eq(former.timeline(), published.timeline())
         {
             self.history.lock().set_learners(Instant::now(), &published.conf_state.learners);
             self.events.members_changed(&former.members, &published.members);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hosting::{Clock, Waiters, entropy};
 use node::{Marker, Ticket};
+use recovery::{Timeline, TimelineGate};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -27,6 +28,7 @@ pub struct Rescue {
     contact: watch::Sender<Option<NodeId>>,
     calls: Waiters<Result<Bytes, CallError>>,
     second_engine: Arc<SecondEngine>,
+    gate: TimelineGate,
 }
 
 impl Default for Rescue {
@@ -35,11 +37,18 @@ impl Default for Rescue {
             contact: watch::Sender::new(None),
             calls: Waiters::new(),
             second_engine: Arc::default(),
+            gate: TimelineGate::default(),
         }
     }
 }
 
 impl Rescue {
+    /// A rescue that takes no copy from another timeline.
+    #[must_use]
+    pub fn on(timeline: &Timeline) -> Self {
+        Self { gate: TimelineGate::new(timeline), ..Self::default() }
+    }
+
     /// Leaves a closed engine with a verified copy in the scratch directory, for the member
     /// `config.node`. Returns the copy's position. The transport must deliver to this value.
     ///
@@ -91,7 +100,8 @@ impl Rescue {
             Effect::SetPeers(peers) => transport.set_peers(&peers),
             Effect::Run { id, task: Task::Ask { to, question } } => {
                 let answer = self.calls.register(Ticket(id.0))?;
-                transport.call(to, CallTicket(id.0), question.into_wire());
+                let request = [&question.into_wire()[..], self.gate.tag()].concat();
+                transport.call(to, CallTicket(id.0), request.into());
                 let lost = Err(CallError::Unreachable);
                 tasks.spawn(async move { (id, Output::of_call(answer.await.unwrap_or(lost))) });
             }
@@ -116,11 +126,16 @@ impl Rescue {
 }
 
 impl Sink for Rescue {
-    fn frame(&self, from: NodeId, _: Lane, _: Bytes) {
-        self.contact.send_replace(Some(from));
+    fn frame(&self, from: NodeId, _: Lane, frame: Bytes) {
+        if self.gate.admits(&frame) {
+            self.contact.send_replace(Some(from));
+        }
     }
 
     fn call(&self, from: NodeId, request: Bytes, answer: Box<dyn transport::Answer>) {
+        if !self.gate.admits(&request) {
+            return;
+        }
         self.contact.send_replace(Some(from));
         if let Some(said) = Question::from_wire(&request).and_then(OfflineRepair::answer) {
             answer.give(said.into_wire());

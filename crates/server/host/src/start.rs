@@ -171,6 +171,7 @@ fn launch(
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
     let node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
     let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
+    node.handle(clock.now(), Event::Timeline(Arc::clone(published.timeline())));
     if let Some(position) = published.floor() {
         node.handle(clock.now(), Event::Floor { position });
     }
@@ -193,6 +194,7 @@ fn launch(
         free_space: space.free_space(),
         memory: resources.memory,
         high_water_mark: resources.high_water_mark,
+        removal_claims: resources.removal_claims,
         clock,
         metrics,
         runtime,

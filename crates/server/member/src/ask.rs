@@ -4,12 +4,14 @@ use std::error::Error;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use autopilot::conflicts;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::{Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use lifecycle::survey::{Finding, Surveyed};
 use lifecycle::{Membership, Notice};
+use recovery::fencing::TimelineReport;
 use state::Member;
 use tls::http1::Connection;
 use tls::{Connector, innermost};
@@ -117,6 +119,16 @@ pub(crate) async fn list_of(member: &Member, reach: &Reach<'_>) -> Option<Member
         }
     }
     None
+}
+
+/// The timeline at a peer URL; `None` if no member with timelines responds in time.
+pub(crate) async fn timeline_at(url: &str, reach: &Reach<'_>) -> Option<TimelineReport> {
+    let asked = async {
+        let url = url.parse::<Url>().map_err(described)?;
+        let response = time::timeout(reach.timeout, page(&url, conflicts::PATH, reach)).await;
+        serde_json::from_slice(&response.map_err(described)??.0).map_err(described)
+    };
+    asked.await.inspect_err(|error| tracing::debug!("error" = error, "found no timeline")).ok()
 }
 
 #[cfg_attr(not(feature = "transport-etcd"), expect(unused_variables, reason = "nothing probes"))]

@@ -41,6 +41,7 @@ mod ask;
 mod assembly;
 mod conversion;
 mod failure;
+mod force;
 mod member;
 mod parts;
 mod piloting;
@@ -49,13 +50,14 @@ mod program;
 mod security;
 mod serving;
 mod start;
+mod timelines;
 
 pub use self::member::Member;
 pub use assembly::Assembly;
 pub use config::{
     AutoCompaction, AutopilotConfig, BackupConfig, BadConfig, ClusterConfig, ClusterState,
     CompactionSteps, Config, DiagnosticsConfig, Error, HttpConfig, JournalConfig, LeaseCheckpoints,
-    TracingConfig,
+    RestoreConfig, TracingConfig,
 };
 pub use conversion::Conversion;
 pub use datadir::{

@@ -15,6 +15,7 @@ use crate::failure::{End, Failure};
 use crate::plan::{Plan, Settled};
 use crate::serving::{Addresses, Routes, Servers, log_lines};
 use crate::start::{self, Running};
+use crate::timelines;
 
 /// A running member. It serves its peers from the start, and its clients after it has joined its
 /// cluster. If it is dropped before [`stop`](Self::stop) is called, it ends as if its process was
@@ -30,7 +31,6 @@ pub struct Member {
 
 impl Member {
     pub(crate) async fn assemble(settled: Settled, routes: Option<Routes>) -> Result<Self, End> {
-        Box::pin(lineage::check_not_restored(&settled.config)).await.map_err(Error::Bootstrap)?;
         let (addresses, peers) = Addresses::bind(&settled.config).await?;
         let settings = &settled.config.cluster.autopilot;
         if let Some(directory) = settings.machine_dir.clone().map(MachineDir)
@@ -39,6 +39,8 @@ impl Member {
             warn!("error" = %error, "starting with certificates that are due for renewal");
         }
         let plan = Arc::new(Plan::new(settled)?);
+        Box::pin(timelines::check_start(&plan)).await?;
+        Box::pin(lineage::check_not_restored(&plan.config)).await.map_err(Error::Bootstrap)?;
         if plan.config.cluster.force_new && plan.config.cluster.autopilot.is_on {
             let connector = plan.reach().connector;
             Box::pin(presence::check_quorum_lost(&plan.config, &connector))

@@ -29,7 +29,7 @@ pub(crate) struct Piloting {
 pub(crate) fn check(config: &Config, chosen: &ChosenParts) -> Result<(), BadConfig> {
     let settings = &config.cluster.autopilot;
     #[cfg(feature = "backups")]
-    settings.backups.iter().try_for_each(backups::check).map_err(BadConfig::Cluster)?;
+    backups::check_flags(settings).map_err(BadConfig::Cluster)?;
     let mut urls = config.advertise_peer_urls.iter();
     let is_supported = chosen.stores.log.is_durable()
         && chosen.stores.engine.is_durable()
@@ -76,6 +76,8 @@ impl Piloting {
             Some(schedule) => api.with_metrics(move |page| schedule.show(page)),
             None => api,
         };
+        let pilot = self.pilot.clone();
+        let api = api.with_metrics(move |page| pilot.show_conflicts(page));
         api.with_autopilot(Arc::new(self.pilot.clone()))
     }
 

@@ -5,13 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use autopilot::conflicts;
 use axum::Router;
 use backend::{Backend, Fault, Stats};
 use budget::Shares;
 use config::{ClusterState, Config, Error, LeaseCheckpoints};
 use consensus::{Limits, ReadPolicy};
 use datadir::etcd::Adoption;
-use datadir::{DataDir, JournalConnector};
+use datadir::{DataDir, JournalConnector, RecoveryFiles};
 use host::{
     Ending, Handle, Inbox, Inline, Journaling, MakeConsensus, Parts, Resources, Scratch, Space,
     StopReason,
@@ -29,6 +30,7 @@ use units::NodeId;
 
 use crate::ask::Reach;
 use crate::failure::Failure;
+use crate::force;
 use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, TransportSite};
 use crate::security::Security;
 
@@ -47,6 +49,8 @@ pub(crate) struct Plan {
     pub(crate) chosen: ChosenParts,
     pub(crate) security: Security,
     pub(crate) resources: Resources,
+    /// Is set if the member was started with `--force-new-cluster`, even if that is ignored.
+    force_token: Option<String>,
     pub(crate) release: &'static str,
 }
 
@@ -128,12 +132,14 @@ pub(crate) struct Carried {
 
 impl Plan {
     /// Checks the files for TLS, and makes the missing certificates.
-    pub(crate) fn new(Settled { config, chosen, release }: Settled) -> Result<Self, Error> {
+    pub(crate) fn new(Settled { mut config, chosen, release }: Settled) -> Result<Self, Error> {
+        let force_token = force::settle(&mut config, &chosen.stores)?;
         let security = Security::open(&config, &*chosen.transport)?;
         let data = DataDir::at(&config.site(), &chosen.stores);
         let mut resources = Resources::default();
         resources.memory = config.cluster.memory();
         resources.upkeep_slowdown = config.cluster.upkeep_slowdown;
+        resources.removal_claims = chosen.journal.is_none().then(Arc::default);
         info!("memory-limit-bytes" = resources.memory.limit(), "set the memory budget");
         if resources.memory.limit() < budget::LIMIT_BYTES_MIN {
             tracing::warn!(
@@ -141,7 +147,7 @@ impl Plan {
                 "the memory budget is small, so caches shrink and large requests wait"
             );
         }
-        Ok(Self { config, data, chosen, security, resources, release })
+        Ok(Self { config, data, chosen, security, resources, force_token, release })
     }
 
     /// What decides how the member starts.
@@ -182,6 +188,10 @@ impl Plan {
     pub(crate) fn host_config(&self) -> host::Config {
         let (members_max, memory) = (self.chosen.consensus.members_max(), &self.resources.memory);
         host_config(&self.config, &self.data.spool, members_max, memory.shares())
+    }
+
+    pub(crate) fn recovery_files(&self) -> RecoveryFiles {
+        RecoveryFiles::at(&self.config.data_dir)
     }
 
     /// The end of each error about damaged data.
@@ -402,9 +412,16 @@ impl Plan {
             }
             reason => Failure::Stopped(reason),
         })?;
+        let files = self.recovery_files();
         // Only the finished recovery makes the forgotten promises of an outdated log harmless.
         if force_new_cluster {
             self.data.clear_outdated()?;
+            let mut record = files.timeline()?;
+            conflicts::update_record(&handle, &mut record);
+            files.set_timeline(&record)?;
+        }
+        if files.force_token()? != self.force_token {
+            files.set_force_token(self.force_token.as_deref())?;
         }
         Ok((handle, carried))
     }

@@ -18,9 +18,10 @@ use std::sync::Arc;
 
 use config::{Config, Error};
 use host::Incident;
-use lifecycle::{Cause, Effect, Event, Lifecycle, Next, StopReason};
+use lifecycle::{Cause, Effect, Event, Lifecycle, Next, RepairNote, StopReason};
 use listen::Bound;
 use parking_lot::Mutex;
+use recovery::fencing::TimelineRecord;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -103,7 +104,7 @@ pub(crate) fn conclude(machine: &mut Lifecycle, plan: &Plan, failure: Failure) -
             Effect::End { next, .. } => {
                 return End { error: refusals::of_failure(failure, plan), next };
             }
-            Effect::Note(note) => match plan.data.leave_note(note, &failure.text()) {
+            Effect::Note(note) => match leave_note(plan, note, &failure) {
                 Ok(()) => Event::Done,
                 Err(error) => {
                     warn!("error" = %error, "failed to prepare a repair");
@@ -113,6 +114,14 @@ pub(crate) fn conclude(machine: &mut Lifecycle, plan: &Plan, failure: Failure) -
             effect => unreachable!("{effect:?} cannot follow a failure"),
         };
     }
+}
+
+fn leave_note(plan: &Plan, note: RepairNote, failure: &Failure) -> Result<(), datadir::Error> {
+    // An emptied member may have bootstrapped a timeline. That has no data, so a repair may end it.
+    if matches!(failure, Failure::Stopped(StopReason::Emptied { .. })) {
+        plan.recovery_files().set_timeline(&TimelineRecord::default())?;
+    }
+    plan.data.leave_note(note, &failure.text())
 }
 
 impl Start<'_> {

@@ -9,10 +9,10 @@ use units::Time;
 use super::World;
 use crate::checks::Violation;
 use crate::checks::order::{self, Verdict};
-use crate::fleet;
 use crate::kinds::{FaultKind, FaultKinds};
 use crate::part::ConsensusPart;
 use crate::tally::{RunLog, Tally};
+use crate::{disasters, fleet};
 
 /// How often a run with the autopilot plays its starts. They take far less time than the world.
 const FLEETS: u64 = 10;
@@ -100,6 +100,8 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
     let mut world = World::new(seed, options);
     // After a panic, only the log and the number of events are read from the world.
     let end = catch_unwind(AssertUnwindSafe(|| {
+        disasters::run(world.root.stream("disasters", 0), &mut world.checks.tally, &mut world.log)?;
+        world.log = RunLog::new(options.story);
         for nth in (0..FLEETS).filter(|_| options.autopilot) {
             fleet::run(world.root.stream("fleet", nth), &mut world.checks.tally, &mut world.log)?;
             world.log = RunLog::new(options.story);

@@ -21,10 +21,18 @@ const OF_JOURNALS: [&str; 7] = [
 ];
 
 /// Situations that the runs with the autopilot must contain.
-const OF_AUTOPILOTS: [&str; 8] = [
+const OF_AUTOPILOTS: [&str; 16] = [
     "autopilot: dead voter",
     "autopilot: leadership moved",
     "autopilot: surplus voter",
+    "disaster: backup expired",
+    "disaster: cloned",
+    "disaster: fenced",
+    "disaster: forced",
+    "disaster: restored",
+    "disaster: rolled back",
+    "disaster: split reported",
+    "disaster: target taken over",
     "fleet: healed",
     "fleet: repaired",
     "fleet: restored",

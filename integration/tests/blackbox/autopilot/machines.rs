@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use super::{
     RECIPIENT, identity_files, is_stored, put_and_wait_for_backup, wait_for_line, wait_for_roles,
 };
+use crate::timelines::FENCED;
 
 /// Issues a certificate. Returns etcd's own `etcdctl` with it, for the member on `at`.
 fn issue(issuer: &Machine, user: &str, at: &Machine) -> Etcdctl {
@@ -230,10 +231,13 @@ fn one_machine_restores_and_the_former_cluster_does_not_start_beside_it() {
     c.check_refused(&[&restore[..], &["--"], &flags].concat(), "only one machine may");
 
     b.spawn(&["init"]).wait_for(READY_LINE);
-    a.wait_for("it runs another cluster");
+    a.wait_for(FENCED);
     let token = printed.split_whitespace().find(|it| it.contains('@')).unwrap().trim_matches('\'');
-    for arguments in [&["join", token, "--start=false"][..], &["init"]] {
-        a.spawn(arguments).wait_for("this machine has data of cluster");
+    for (arguments, reason) in [
+        (&["join", token, "--start=false"][..], "this machine has data of cluster"),
+        (&["init"], FENCED),
+    ] {
+        a.spawn(arguments).wait_for(reason);
         assert!(!a.process.take().unwrap().wait(PATIENCE).unwrap().success());
     }
     assert!(a.file("ca.key").exists());

@@ -46,6 +46,10 @@ fn restart(root: &Path, backups: &str) {
     let admin = etcdctl(root, CLIENT_URL, "machine/root.pem", "machine/root.pem").patient();
     check_hash(&admin, 5, 1_612_282_169);
     put_and_wait_for_backup(&admin, "later", backups);
+    admin.run(&["upgrade", "finish"]);
+    put_and_wait_for_backup(&admin, "later", backups);
+    let listed = admin.run(&["backup", "list", backups]);
+    assert!(listed.trim_end().ends_with("changes, encrypted"), "{listed}");
     let [identity, _] = identity_files(root);
     let verified = admin.run(&["backup", "verify", backups, "--identity-file", &identity]);
     assert!(verified.contains("3 keys"), "{verified}");

@@ -41,7 +41,8 @@ fn an_emptied_and_compacted_member_does_not_displace_its_backup() {
 
 #[test]
 fn backups_that_cannot_be_compared_are_not_pruned() {
-    let mut site = Site::start();
+    // etcd has no timeline.
+    let mut site = Site::of_etcd(Tools::installed().etcd_3_7());
     site.run("put good 1");
     site.save("first");
     site.lose_data();
@@ -83,7 +84,7 @@ fn a_compaction_at_the_revision_of_a_backup_is_no_new_history() {
         site.run("put a 1; put a 2; compaction --physical 3; del a");
         site.save("first");
         site.run("compaction --physical 4; put b 1");
-        assert_eq!(site.backup("save --keep=1")[1]["deleted"], 1);
+        assert_eq!(site.backup("save --full --keep=1")[1]["deleted"], 1);
 
         site.run("put a 1; put a 2; compaction --physical 7; del a");
         site.save("compacted");

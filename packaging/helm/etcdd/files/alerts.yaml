@@ -21,3 +21,17 @@ groups:
         annotations:
           summary: No member finds a backup of this cluster in its target.
           description: "`etcdctl autopilot events` shows why backups fail."
+
+      - alert: etcddBackupChainBroken
+        expr: max by (namespace, job) (etcdd_backup_chain_broken) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: A backup file was missing or damaged, so the cluster starts a new chain.
+          description: "`etcdctl autopilot events` names the backup. Check the target's storage."
+
+      - alert: etcddSplitBrain
+        expr: max by (namespace, job) (etcdd_timeline_conflicts) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: Members of this cluster are on different timelines.
+          description: "`etcdctl doctor` shows both sides, and how to keep either."

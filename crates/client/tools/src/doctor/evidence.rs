@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use proto::autopilotpb::TimelineStatus;
+
 use super::survey::{Member, MemberId, Survey};
 
 /// Settings by the names of their flags, without dashes in front.
@@ -28,6 +30,8 @@ pub(super) struct Evidence {
     pub(super) prefixes: Result<Vec<PrefixSize>, String>,
     /// The bytes of all current keys and values, without their history.
     pub(super) live_bytes: Option<u64>,
+    /// The timelines that each member with a conflict knows, beginning with its own.
+    pub(super) timelines: BTreeMap<MemberId, Result<Vec<TimelineStatus>, String>>,
     /// The requests a second of each client, the busiest first. An empty name stands for the rest.
     pub(super) clients: Result<Vec<(String, f64)>, String>,
     pub(super) certificates: Vec<Certificates>,

@@ -7,6 +7,7 @@ use client::{Client, Error, Get, Reason};
 use futures_util::future::{join, join_all, join4, join5};
 use go::format_size;
 use hyper::Uri;
+use proto::autopilotpb::TimelineStatus;
 use serde_json::Value;
 use tls::Expiry;
 use tokio::time::{Instant, sleep, timeout};
@@ -89,6 +90,7 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         (flags, certificates),
     ) = Box::pin(join4(later, clients, calls, pages)).await;
     let evidence = Evidence {
+        timelines: timelines(&now).await,
         before,
         now,
         read,
@@ -223,6 +225,18 @@ async fn waiting(survey: &Survey) -> Result<Vec<String>, String> {
     };
     let status = client.upgrade_status().await.map_err(|error| in_words(&error))?;
     Ok(if status.obstacles.is_empty() { status.waiting } else { Vec::new() })
+}
+
+async fn timelines(survey: &Survey) -> BTreeMap<MemberId, Result<Vec<TimelineStatus>, String>> {
+    let asking = Vec::from_iter(survey.members.iter().map(timelines_of));
+    join_all(asking).await.into_iter().flatten().collect()
+}
+
+async fn timelines_of(member: &Member) -> Option<(MemberId, Result<Vec<TimelineStatus>, String>)> {
+    member.metrics.as_ref()?.value("etcdd_timeline_conflicts").filter(|count| *count > 0.0)?;
+    let status = member.contact.as_ref()?.client.autopilot_status(Default::default()).await;
+    let sides = status.map(|status| status.timeline.into_iter().chain(status.conflicts).collect());
+    Some((member.id, sides.map_err(|error| in_words(&error))))
 }
 
 /// The call waits for silent members, so it is only made if a member sends its clients away.

@@ -158,6 +158,10 @@ checks! {
     MemberDrained "member-drained",
     /// A member runs, but some of its peers cannot dial it.
     OneWayLink "one-way-link",
+    /// Members are on different timelines.
+    SplitBrain "split-brain",
+    /// A file of the newest backup chain was missing or damaged.
+    BackupBroken "backup-broken",
 }
 
 impl Report {

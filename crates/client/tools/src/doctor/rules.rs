@@ -6,6 +6,7 @@ mod members;
 mod refusals;
 mod safety;
 mod space;
+mod timelines;
 mod timing;
 mod words;
 
@@ -26,6 +27,8 @@ pub(super) fn report(evidence: Evidence, options: &DoctorOptions) -> Report {
     refusals::check(&evidence, &mut report);
     safety::check(&evidence, options, &mut report);
     report.findings.sort_by_key(|finding| (finding.severity, finding.id));
+    // It comes first, because the advice of other findings assumes a single history.
+    report.findings.splice(..0, timelines::split_brain(&evidence));
     report.survey = Some(evidence.now);
     report
 }

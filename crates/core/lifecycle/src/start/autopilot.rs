@@ -100,7 +100,7 @@ impl Lifecycle {
             );
             vec![Effect::Draw(founders)]
         } else if self.flags.restores {
-            info!("reason" = "all founders are empty", "restoring the newest backup");
+            info!("reason" = "all founders are empty", "restoring a backup");
             vec![Effect::Restore(founders), Effect::Inspect]
         } else {
             self.canvass_later(HAS_BACKUPS.into())

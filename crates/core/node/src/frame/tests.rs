@@ -258,7 +258,7 @@ fn an_invalid_binding_is_refused() {
         ("no proposals", raftpb::Message { entries: vec![], ..valid }),
     ];
     for (name, wire) in refused {
-        let answer = decode(FROM, TO, &to_frame(VERSION_BOUND, &wire));
+        let answer = decode(FROM, TO, &to_frame(VERSION_BOUND, &wire, &[]));
         assert!(matches!(answer, Err(FrameError::Nonsense { .. })), "{name}: {answer:?}");
     }
     for end in 0..frame.len() {

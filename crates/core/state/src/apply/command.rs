@@ -8,6 +8,7 @@ use mvcc::Store;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionResponse, PutRequest};
 use proto::limits::LimitChange;
 use proto::membershippb::Attributes;
+use recovery::TimelineRelation;
 use units::Revision;
 
 use crate::Command;
@@ -17,16 +18,16 @@ use crate::apply::work::Work;
 use crate::codec::entry::{known_from, raised_by};
 use crate::codec::operation::Operation;
 use crate::halt::Halt;
-use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, Version};
+use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, OLDEST, Version};
 use crate::permit::{self, Rules};
 use crate::queries::answer::Answering;
 use crate::records::alarm::{self, Alarms};
 use crate::records::limits::{ChangeError, KeyChange};
 use crate::records::members::apply_attributes;
 use crate::records::quota::{self, Quota, cost, txn_cost};
-use crate::records::{downgrade, registry};
+use crate::records::{downgrade, registry, timeline};
 use crate::refusal::{Refusal, header};
-use crate::tables::{CLUSTER, CLUSTER_VERSION, OPEN, V2_INDEX};
+use crate::tables::{CLUSTER, CLUSTER_VERSION, FLOOR, OPEN, TIMELINE, V2_INDEX, encode_position};
 use crate::verdict::Verdict;
 
 impl Work<'_> {
@@ -197,7 +198,40 @@ impl Work<'_> {
         if self.level < Level::IMPORTED && raised_by(command) >= Level::IMPORTED {
             self.reach_imported(command)?;
         }
-        Ok(self.set_cluster_version(text))
+        Ok(self.set_cluster_version(text).inspect(|_| self.adopt_timeline(command)))
+    }
+
+    /// Applies [`with_timeline`](crate::with_timeline).
+    fn adopt_timeline(&mut self, command: &Command) {
+        let proposed = timeline::proposed_by(command).filter(|_| self.allows_timeline());
+        let Some(proposed) = proposed else { return };
+        if self.timeline.compare(&proposed) == TimelineRelation::Ancestor {
+            // A new member that replayed the earlier entries would be on the parent's timeline.
+            self.set_floor();
+        } else if self.timeline.id.is_some() {
+            return;
+        }
+        self.group.tables_mut().put(CLUSTER, TIMELINE, format!("{proposed}").into_bytes());
+        self.timeline = Arc::new(proposed);
+    }
+
+    /// Drops the timeline if etcd or an older release may be a member.
+    pub(crate) fn drop_unsupported_timeline(&mut self) {
+        if !self.allows_timeline() && !self.timeline.is_unknown() {
+            self.group.tables_mut().delete(CLUSTER, TIMELINE);
+            self.timeline = Arc::default();
+        }
+    }
+
+    fn allows_timeline(&self) -> bool {
+        self.open_version.is_none()
+            && (self.level >= Level::TIMELINES || self.cluster_version <= Some(OLDEST))
+    }
+
+    /// Makes peers that lack this entry receive a snapshot.
+    pub(crate) fn set_floor(&mut self) {
+        self.floor = Some(self.position);
+        self.group.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));
     }
 
     /// Applies [`change_limits`](crate::change_limits).
@@ -260,6 +294,7 @@ impl Work<'_> {
         }
         (self.cluster_version, self.level) = (Some(common.version), common.level);
         self.open_version = open_version;
+        self.drop_unsupported_timeline();
     }
 }
 

@@ -9,6 +9,7 @@ use lease::Lessor;
 use mvcc::{Changes, Group};
 use proto::autopilotpb::Registry;
 use proto::etcdserverpb::AlarmType;
+use recovery::Timeline;
 use units::{ConfState, Position, Revision, Time};
 
 use crate::apply::tally::Tally;
@@ -44,6 +45,7 @@ pub(crate) struct Work<'a> {
     pub(crate) auth: Arc<Auth>,
     pub(crate) limits: Arc<Limits>,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) timeline: Arc<Timeline>,
     pub(crate) writers: &'a mut Writers,
     /// See [`Applied`](crate::Applied::tokens).
     pub(crate) tokens: Vec<TokenChange>,

@@ -22,15 +22,17 @@ use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
 use prost::Message;
 use proto::autopilotpb::Registry;
 use proto::limits::{LimitChange, LimitList, RECORD_KEY};
+use recovery::ForkCause;
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
     BUCKETS, Bucket, CLUSTER, CLUSTER_VERSION, CONF_STATE, FINISHED, KEY, LIMITS, MEMBERS,
-    MEMBERS_REMOVED, META, Origin, REGISTRY, SCHEDULED, V2,
+    MEMBERS_REMOVED, META, Origin, REGISTRY, SCHEDULED, TIMELINE, V2,
 };
 use crate::apply::keys::attach;
 use crate::published::Published;
 use crate::records::limits::Limits;
+use crate::records::timeline;
 use crate::tables::is_first_auth_revision;
 use crate::{CommonVersion, Export, Level, Member, Members, Version, tables};
 
@@ -200,6 +202,13 @@ pub fn load(file: &File<'_>, scratch: &dyn Backend, into: &dyn Backend) -> Resul
     {
         loading.group.tables_mut().put(tables::CLUSTER, tables::REGISTRY, registry.encode_to_vec());
     }
+    if let Some(saved) = file.value(TIMELINE, tables::TIMELINE, timeline::parse)? {
+        loading.group.tables_mut().put(
+            tables::CLUSTER,
+            tables::TIMELINE,
+            saved.to_string().into_bytes(),
+        );
+    }
     into.replace(&mut loading)?;
     load_limits(file, into)
 }
@@ -241,6 +250,22 @@ pub fn set_members(into: &dyn Backend, members: &Members, applied: Position) -> 
     overlay.put(tables::META, tables::APPLIED, tables::encode_position(applied));
     overlay.put(tables::CLUSTER, tables::CLUSTER_VERSION, LOADED.to_string().into_bytes());
     into.write(overlay.into_batch())
+}
+
+/// Makes a loaded state leave the timeline of its file, if that has one. This precedes [`bump`].
+///
+/// # Errors
+///
+/// A fault of the engine.
+pub fn fork_timeline(backend: &dyn Backend, bump: u64) -> Result<(), Fault> {
+    let revision = Snapshot::open(backend.view())?.revision();
+    let forked = timeline::open(&*backend.view())?.fork(revision.0, ForkCause::Restored(bump));
+    if forked.is_unknown() {
+        return Ok(());
+    }
+    let mut overlay = Overlay::new(backend.view());
+    overlay.put(tables::CLUSTER, tables::TIMELINE, forked.to_string().into_bytes());
+    backend.write(overlay.into_batch())
 }
 
 /// Raises the revision, and schedules the compaction of all older ones. Returns the new revision,

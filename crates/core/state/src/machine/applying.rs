@@ -32,7 +32,7 @@ use crate::records::limits::Limits;
 use crate::records::members::Members;
 use crate::records::out_of_service::read_open;
 use crate::records::users::{self, AuthCommandReport, TokenChange};
-use crate::records::{downgrade, registry};
+use crate::records::{downgrade, registry, timeline};
 use crate::retention::Compactor;
 use crate::tables::{
     APPLIED, CLUSTER, CLUSTER_VERSION, META, damaged, encode_position, read_conf_state, read_floor,
@@ -132,6 +132,7 @@ impl Machine {
             auth: Arc::new(users::open(&*view)?),
             limits: Arc::new(Limits::open(&*view)?),
             registry: Arc::new(registry::open(&*view)?),
+            timeline: Arc::new(timeline::open(&*view)?),
             cluster_version: common.map(|common| common.version),
             downgrade: downgrade::open(&*view)?,
             level,
@@ -284,7 +285,7 @@ impl Machine {
         let proposals = work.proposals();
         work.mark_applied(&[]);
         let Work { group, members, conf_state, alarms, auth, limits, tokens, managed, .. } = work;
-        let Work { cluster_version, downgrade, level, registry, .. } = work;
+        let Work { cluster_version, downgrade, level, registry, timeline, .. } = work;
         let (events, compacted, tally) = (work.events, work.compacted, work.tally);
         let (applied, compacted_before, v2) = (work.position, work.compacted_before, work.v2);
         let (open_version, floor, doubts) = (work.open_version, work.floor, work.doubts);
@@ -307,6 +308,7 @@ impl Machine {
                 auth,
                 limits,
                 registry,
+                timeline,
                 cluster_version,
                 downgrade,
                 level,
@@ -415,6 +417,7 @@ impl<'a> Work<'a> {
             auth: former.auth.clone(),
             limits: former.limits.clone(),
             registry: former.registry.clone(),
+            timeline: former.timeline.clone(),
             writers,
             tokens: Vec::new(),
             managed: Vec::new(),

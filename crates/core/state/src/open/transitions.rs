@@ -27,8 +27,8 @@ use crate::records::members::{Members, learner_limit};
 use crate::records::registry;
 use crate::refusal::Refusal;
 use crate::tables::{
-    AUTH, AUTH_REVISION, CLUSTER, FLOOR, OPEN, ORIGIN, REGISTRY, damaged, encode_position,
-    is_first_auth_revision, read_position,
+    AUTH, AUTH_REVISION, CLUSTER, OPEN, ORIGIN, REGISTRY, damaged, is_first_auth_revision,
+    read_position,
 };
 use crate::verdict::Verdict;
 
@@ -159,8 +159,7 @@ impl Work<'_> {
         }
         // These checks have followed the rules of another level.
         *self.writers = Writers::default();
-        self.floor = Some(self.position);
-        self.group.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));
+        self.set_floor();
         Ok(Ok(Verdict::Done))
     }
 

@@ -1,16 +1,24 @@
-//! Founds a cluster from the newest backup.
+//! Bootstraps a cluster from a backup.
 
 use std::fs;
+use std::path::Path;
+use std::pin::pin;
+use std::time::{Duration, Instant};
 
-use backup::RestorePoint;
-use config::{BackupConfig, Config};
-use datadir::ChosenStores;
+use backup::{Manifest, RestoreOptions, RestorePoint, Restored};
+use config::{AutopilotConfig, BackupConfig, Config, RestoreConfig};
 use datadir::etcd::Restore;
+use datadir::{ChosenStores, Parts, StateCopy};
 use jiff::Timestamp;
 use state::Member;
+use tokio::sync::watch;
+use tokio::time::timeout;
 use tracing::info;
 
-use super::target::{apart, clear, newest, open_to_restore};
+use super::target::{apart, clear, newest, open, open_to_restore};
+
+/// How often a restore says what it is doing. A short one says nothing.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// The revision rises by this, as Kubernetes recommends, and by [`BUMP_PER_SECOND`].
 const BUMP_MIN: u64 = 1_000_000_000;
@@ -22,6 +30,51 @@ const BUMP_PER_SECOND: u64 = 1_000_000;
 /// The TTL in seconds of a lease that the backups lack. It is that of `etcdctl backup restore`.
 const LEASE_TTL_S: i64 = 60;
 
+/// Checks the flags for backups and restores, without any access to a target.
+///
+/// # Errors
+///
+/// When one is malformed.
+pub fn check_flags(config: &AutopilotConfig) -> Result<(), String> {
+    for backups in config.backups.iter().flat_map(|it| [it.clone(), source(it, &config.restore)]) {
+        open(&backups)?;
+    }
+    restore_point(&config.restore).map(drop)
+}
+
+/// The state that the flags select.
+///
+/// # Errors
+///
+/// When they are malformed, or contradict each other.
+pub fn restore_point(config: &RestoreConfig) -> Result<RestorePoint, String> {
+    let flag = flag_prefix(config);
+    if config.number.into_iter().chain(config.revision).any(|value| value <= 0) {
+        return Err(format!("{flag}number and {flag}rev must be positive"));
+    }
+    match (config.number.map(i64::unsigned_abs), config.revision, &config.time) {
+        (number, None, None) => Ok(number.map_or(RestorePoint::Newest, RestorePoint::Number)),
+        (number, Some(revision), None) => Ok(RestorePoint::Revision(revision, number)),
+        (None, None, Some(time)) => time
+            .parse()
+            .map(RestorePoint::Time)
+            .map_err(|_| format!("{flag}time {time:?} is not a time like 2026-01-31T15:04:05Z")),
+        _ => Err(format!("{flag}time cannot be combined with {flag}number or {flag}rev")),
+    }
+}
+
+/// Whether empty members must not bootstrap an empty cluster: there are backups, or the flags name
+/// some.
+///
+/// # Errors
+///
+/// As [`has_any`].
+pub async fn must_restore(target: &BackupConfig, config: &RestoreConfig) -> Result<bool, String> {
+    let is_named =
+        config.source.is_some() || !matches!(restore_point(config)?, RestorePoint::Newest);
+    Ok(has_any(target).await? || is_named)
+}
+
 /// Whether the target has a backup.
 ///
 /// # Errors
@@ -29,7 +82,11 @@ const LEASE_TTL_S: i64 = 60;
 /// When it cannot be listed, or its disk is not mounted.
 pub async fn has_any(config: &BackupConfig) -> Result<bool, String> {
     let config = config.clone();
-    apart(async move || Ok(newest(&config).await?.is_some())).await
+    apart(async move || {
+        // The second call fails if there are only damaged manifests.
+        Ok(newest(&config).await?.is_some() || backup::newest(&open(&config)?).await?.is_some())
+    })
+    .await
 }
 
 /// Writes the folder `member` of a cluster with these founders, at once or not at all.
@@ -62,15 +119,20 @@ pub async fn restore(
         skips_hash_check: false,
         bump: BUMP_MIN,
     };
-    apart(async move || {
-        let store = open_to_restore(&backups)?.with_scratch(scratch.clone());
+    let settings = config.cluster.autopilot.restore.clone();
+    let (is_interactive, (stage, stages)) =
+        (settings.is_interactive, watch::channel(String::new()));
+    let work = apart(async move || {
+        let report = |text: String| drop(stage.send_replace(text));
+        report("listing the backups".into());
         clear(&scratch)?;
-        let restored =
-            backup::restore(&store, RestorePoint::Newest, &restore.snapshot, LEASE_TTL_S);
-        let backup = restored.await?.backup;
+        let (restored, newest) = merge(&backups, &settings, &scratch, &report).await?;
+        let Restored { backup, revision, .. } = restored;
         let age_s = Timestamp::now().duration_since(backup.time).as_secs().max(0).unsigned_abs();
-        restore.bump += age_s * BUMP_PER_SECOND;
-        restore.run(&stores, &mut drop).map_err(|error| error.to_string())?;
+        // Clients may have seen the revisions of later backups, too.
+        restore.bump += age_s * BUMP_PER_SECOND + (newest - revision).max(0).unsigned_abs();
+        let written = restore.run_in_place(&stores, &mut |step| report(step.to_string()));
+        written.map_err(|error| error.to_string())?;
         fs::rename(restore.data_dir.join("member"), root.join("member"))
             .and_then(|()| home::sync_names(&root))
             .and_then(|()| fs::remove_dir_all(&scratch))
@@ -79,6 +141,80 @@ pub async fn restore(
             })?;
         info!("number" = backup.number, "time" = %backup.time, "restored a backup");
         Ok(())
-    })
-    .await
+    });
+    let (mut work, began) = (pin!(work), Instant::now());
+    loop {
+        let outcome = timeout(PROGRESS_EVERY, &mut work).await;
+        let (seconds, stage) = (began.elapsed().as_secs(), stages.borrow().clone());
+        match outcome {
+            Ok(outcome) => return outcome,
+            Err(_) if is_interactive => eprintln!("Restoring for {seconds} s: {stage}"),
+            Err(_) => info!("seconds" = seconds, "stage" = stage, "still restoring"),
+        }
+    }
+}
+
+/// Writes the file `snapshot`. Also returns the revision of the newest backup.
+async fn merge(
+    target: &BackupConfig,
+    config: &RestoreConfig,
+    scratch: &Path,
+    report: &dyn Fn(String),
+) -> Result<(Restored, i64), String> {
+    let (source, point) = (source(target, config), restore_point(config)?);
+    let store = open_to_restore(&source)?.with_scratch(scratch.to_owned());
+    if target.saves
+        && let Some(own) = newest(target).await?
+    {
+        check_not_repeated(&backup::select(&store, point).await?, point, &own)?;
+    }
+    let has_hash = |file: &Path, hash| {
+        report("verifying the hash".into());
+        let checked =
+            StateCopy::has_hash(&Parts::compiled_in(), file, &scratch.join("check"), hash);
+        checked.map_err(|error| error.to_string())
+    };
+    let progress = |position, length| report(format!("reading backup {position} of {length}"));
+    let flag = format!("{}skip-hash-check", flag_prefix(config));
+    let mut options =
+        RestoreOptions { progress: &progress, ..RestoreOptions::new(point, LEASE_TTL_S) };
+    if !config.skips_hash_check {
+        options.hash_check = Some((&has_hash, &flag));
+    }
+    let restored = backup::restore(&store, &scratch.join("snapshot"), options).await?;
+    Ok((restored, newest(&source).await?.map_or(0, |backup| backup.revision)))
+}
+
+/// Flags that are left over from one disaster must not discard all later writes in the next one.
+fn check_not_repeated(
+    selected: &Manifest,
+    point: RestorePoint,
+    newest: &Manifest,
+) -> Result<(), String> {
+    let revision =
+        if let RestorePoint::Revision(revision, _) = point { revision } else { selected.revision };
+    let mut forks = newest.timeline().ancestors.iter();
+    let is_repeated = match selected.timeline().id {
+        Some(id) => forks.any(|fork| fork.parent == id && fork.revision == revision),
+        None => selected.cluster_id() != newest.cluster_id(),
+    };
+    if !is_repeated {
+        return Ok(());
+    }
+    Err(format!(
+        "backup {} was restored before, and --backup-target has later writes up to backup {}; to \
+         keep them, remove the --autopilot-restore-* flags; to discard them, restore with \
+         --autopilot-restore-from and another --backup-target",
+        selected.number, newest.number
+    ))
+}
+
+fn source(target: &BackupConfig, config: &RestoreConfig) -> BackupConfig {
+    let mut source = target.clone();
+    source.target = config.source.clone().unwrap_or(source.target);
+    source
+}
+
+fn flag_prefix(config: &RestoreConfig) -> &'static str {
+    if config.is_interactive { "--" } else { "--autopilot-restore-" }
 }

@@ -7,9 +7,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use backup::{BackupKind, Manifest, Retention, SaveOptions, Store};
+use backup::{BackupKind, Manifest, Retention, SaveOptions, ScheduledSave, Store};
 use client::Client;
 use config::BackupConfig;
 use home::SpaceLimits;
@@ -18,12 +18,14 @@ use jiff::Timestamp;
 use metrics::Page;
 use parking_lot::Mutex;
 use pki::MachineDir;
+use recovery::TimelineRelation;
 use services::Services;
 use tokio::time::timeout;
 use tracing::{info, warn};
 use upkeep::question::{Answer, Question};
 
 use super::target::{apart, clear, is_directory, newest, open};
+use super::target_state::TargetState;
 use crate::pilot::Pilot;
 
 /// The longest chain, as with `etcdctl backup save`. Retention deletes only whole chains.
@@ -32,11 +34,20 @@ const FULL_EVERY: Duration = Duration::from_secs(24 * 3_600);
 /// The longest pause after a failure, and before a follower looks for an overdue backup again.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
+/// Another timeline has stopped saving if its newest backup is older than two intervals and this
+/// time, which allows for an election.
+const TAKEOVER_MARGIN: Duration = Duration::from_secs(5);
+
+/// This file in `member` has the member's timeline if it has seen another one save to its target.
+const CONTESTED: &str = "backup-contested";
+
 /// The backups of a member, and their metrics. Clones share them.
 #[derive(Clone)]
 pub struct Schedule {
     config: BackupConfig,
     known: Arc<Mutex<Known>>,
+    target: Arc<Mutex<TargetState>>,
+    began: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -52,13 +63,20 @@ impl Schedule {
     #[must_use]
     pub fn new(config: &BackupConfig) -> Self {
         let known = Known { saved: Timestamp::now(), has_backup: false, failures: 0 };
-        Self { config: config.clone(), known: Arc::new(Mutex::new(known)) }
+        Self {
+            config: config.clone(),
+            known: Arc::new(Mutex::new(known)),
+            target: Arc::default(),
+            began: Instant::now(),
+        }
     }
 
     /// Adds the metrics to a page.
     pub fn show(&self, page: &mut Page) {
         let Known { saved, has_backup, failures } = *self.known.lock();
         page.add("etcdd_backup_age_seconds", &[], age(saved).as_secs_f64());
+        let is_broken = self.target.lock().is_broken(self.began.elapsed());
+        page.add("etcdd_backup_chain_broken", &[], is_broken);
         page.add("etcdd_backup_exists", &[], has_backup);
         page.add("etcdd_backup_failures_total", &[], failures);
         page.add("etcdd_backup_interval_seconds", &[], self.config.interval.as_secs_f64());
@@ -126,21 +144,63 @@ impl Schedule {
         if newest.is_none() {
             self.check_unused(pilot)?;
         }
-        let due_in = newest.and_then(|newest| self.learn(pilot, &newest));
-        if due_in.is_some() || !is_in_charge(pilot).await {
+        let scheduled = newest.as_ref().map(|it| self.observe(pilot, it)).transpose()?;
+        let scheduled = scheduled.unwrap_or(ScheduledSave {
+            interval: self.config.interval,
+            ..ScheduledSave::default()
+        });
+        let own = newest.filter(|newest| is_own(pilot, newest));
+        let due_in = own.as_ref().and_then(|newest| self.learn(pilot, newest));
+        if due_in.is_some() && !scheduled.is_damaged || !is_in_charge(pilot).await {
             return Ok(due_in);
         }
         clear(&scratch)?;
-        self.check_space(pilot, &scratch)?;
-        let saved = self.save(pilot, &store, &Client::over(services)).await?;
-        Ok(self.learn(pilot, &saved))
+        let saved = match self.check_space(pilot, &scratch) {
+            Ok(()) => self.save(pilot, &store, &Client::over(services), scheduled).await,
+            Err(error) if is_directory(&self.config) => Err(error),
+            // Pruning a bucket needs local space, too.
+            Err(error) => return Err(error),
+        };
+        // After a failure too, because expired chains may be what fills the target.
+        if let Some(newest) = saved.as_ref().ok().or(own.as_ref()) {
+            self.prune(&store, newest).await;
+        }
+        let saved = saved?;
+        let is_damaged = self.scrub(pilot, &store, &saved).await;
+        // A target that damages each new file must not cause a flood of full backups.
+        Ok(self.learn(pilot, &saved).filter(|_| !is_damaged || scheduled.is_damaged))
+    }
+
+    /// The time for which a backup has been the newest.
+    fn waited(&self, newest: &Manifest) -> Duration {
+        self.target.lock().timer.observe(newest.number, self.began.elapsed())
+    }
+
+    fn observe(&self, pilot: &Pilot, newest: &Manifest) -> Result<ScheduledSave, String> {
+        let member = MachineDir(pilot.config.data_dir.join("member"));
+        let timeline = pilot.timeline_report().timeline.to_string();
+        let has_grown =
+            *self.target.lock().first_seen.get_or_insert(newest.number) != newest.number;
+        // A copy must not take over later, when the original has an outage and needs its backups.
+        if has_grown && !is_own(pilot, newest) {
+            member.set(CONTESTED, Some(&timeline))?;
+        }
+        let interval = self.config.interval;
+        let silence =
+            interval.max(newest.interval()).saturating_mul(2).saturating_add(TAKEOVER_MARGIN);
+        let is_contested = age(newest.time) < silence
+            || pki::read(&member.file(CONTESTED)).is_ok_and(|noted| noted == timeline);
+        let is_damaged = self.target.lock().damaged == Some(newest.number);
+        Ok(ScheduledSave {
+            interval,
+            waited: (newest.number, self.waited(newest)),
+            is_contested,
+            is_damaged,
+        })
     }
 
     /// Records a backup of this cluster, and returns the time until the next one.
     fn learn(&self, pilot: &Pilot, backup: &Manifest) -> Option<Duration> {
-        let names =
-            [pilot.cluster().0.history.clone(), pilot.handle.identity().cluster.to_string()];
-        names.iter().find(|name| *name == backup.history())?;
         let used = is_directory(&self.config).then_some(&*self.config.target);
         if let Err(error) = notes(pilot).set(MachineDir::USED_TARGET, used) {
             warn!("error" = %error, "failed to note that the target has backups");
@@ -155,10 +215,11 @@ impl Schedule {
         pilot: &Pilot,
         store: &Store,
         client: &Client,
+        scheduled: ScheduledSave,
     ) -> Result<Manifest, String> {
-        let period = self.config.keep_for;
-        let full_every = FULL_EVERY.min(period);
-        let options = SaveOptions { full_every, allow_new_cluster: false, is_unattended: true };
+        let full_every = FULL_EVERY.min(self.config.keep_for);
+        let options =
+            SaveOptions { full_every, allow_new_cluster: false, scheduled: Some(scheduled) };
         let saved = backup::save(client, store, options, |_| {}).await?;
         let Manifest { number, revision, kind, .. } = saved.backup;
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
@@ -167,17 +228,61 @@ impl Schedule {
         if let Some(why) = saved.leftover {
             warn!("error" = %why, "failed to remove the files of an interrupted backup");
         }
-        match backup::prune(store, Retention { chains: 1, period, allow_new_cluster: false }).await
-        {
-            Ok(pruned) if pruned.held > 0 && kind != BackupKind::Changes => warn!(
-                "backups" = pruned.held,
-                "remedy" = "`etcdctl backup prune --new-cluster` deletes them",
-                "keeping expired backups, because they may be of another history"
-            ),
-            Ok(_) => {}
-            Err(error) => warn!("error" = %error, "failed to delete expired backups"),
+        if kind == BackupKind::ChainIncomplete && !scheduled.is_damaged {
+            self.report_broken(
+                pilot,
+                &format!("a file before backup {number} is missing or damaged"),
+            );
         }
         Ok(saved.backup)
+    }
+
+    async fn prune(&self, store: &Store, newest: &Manifest) {
+        let clock = Some(newest.clock().after(self.waited(newest)));
+        if !self.target.lock().may_prune(self.began.elapsed()) {
+            return;
+        }
+        let retention =
+            Retention { chains: 1, period: self.config.keep_for, allow_new_cluster: false, clock };
+        match backup::prune(store, retention).await {
+            Ok(pruned) => {
+                self.target.lock().prune_succeeded();
+                if pruned.held > 0 && newest.kind != BackupKind::Changes {
+                    warn!(
+                        "backups" = pruned.held,
+                        "remedy" = "`etcdctl backup prune --new-cluster` deletes them",
+                        "keeping expired backups, because they may be of another history"
+                    );
+                }
+            }
+            Err(error) => {
+                let pause =
+                    self.target.lock().prune_failed(self.began.elapsed(), self.config.interval);
+                warn!("error" = %error, "retry-in" = ?pause, "failed to delete expired backups");
+            }
+        }
+    }
+
+    /// Returns whether the chain of the saved backup is damaged.
+    async fn scrub(&self, pilot: &Pilot, store: &Store, saved: &Manifest) -> bool {
+        let mut budget = self.target.lock().scrub;
+        let damage = backup::scrub(store, saved, &mut budget).await.unwrap_or_else(|error| {
+            self.known.lock().failures += 1;
+            warn!("error" = %error, "failed to read a backup back");
+            None
+        });
+        self.target.lock().scrub = budget;
+        let Some(damage) = damage else { return false };
+        self.target.lock().damaged = Some(saved.number);
+        self.report_broken(pilot, &damage.to_string());
+        true
+    }
+
+    fn report_broken(&self, pilot: &Pilot, why: &str) {
+        let what = "the backup chain is broken, so a full backup replaces it";
+        self.target.lock().broken_at = Some(self.began.elapsed());
+        warn!("reason" = why, "{what}");
+        pilot.handle.note(&Incident::Backup(what.to_owned()), why);
     }
 
     /// A backup must not take the space that the member needs for its clients.
@@ -194,6 +299,17 @@ impl Schedule {
         let why =
             || format!("the data directory has {free} free bytes, and a backup needs {needed}");
         (free >= needed).then_some(()).ok_or_else(why)
+    }
+}
+
+/// Whether this cluster has saved the backup.
+fn is_own(pilot: &Pilot, backup: &Manifest) -> bool {
+    match pilot.timeline_report().timeline.compare(backup.timeline()) {
+        TimelineRelation::Unknown => {
+            backup.history() == pilot.cluster().0.history
+                || backup.history() == pilot.handle.identity().cluster.to_string()
+        }
+        relation => !relation.differs(),
     }
 }
 

@@ -9,20 +9,11 @@ use tokio::sync::oneshot;
 
 use super::mounts;
 
-/// Checks the flags, without any access to the target.
-///
-/// # Errors
-///
-/// When the target or a recipient is malformed.
-pub fn check(config: &BackupConfig) -> Result<(), String> {
-    open(config).map(drop)
-}
-
 /// The target, without private keys.
 ///
 /// # Errors
 ///
-/// As [`check`].
+/// When the target or a recipient is malformed.
 pub fn open(config: &BackupConfig) -> Result<Store, String> {
     let store = match config.target.split_once("://") {
         Some((scheme, location)) => Store::in_bucket(scheme, location, &BucketOptions::from_env())?,
@@ -35,16 +26,16 @@ pub fn open(config: &BackupConfig) -> Result<Store, String> {
 ///
 /// # Errors
 ///
-/// As [`check`], and when that file cannot be read.
+/// As [`open`], and when that file cannot be read.
 pub fn open_to_restore(config: &BackupConfig) -> Result<Store, String> {
     let identities = config.identity_file.as_deref().map(Identities::read).transpose()?;
     Ok(open(config)?.with_identities(identities.unwrap_or_default()))
 }
 
-/// The newest backup. Fails for a directory that is missing, or whose disk is.
+/// The newest readable backup. Fails for a directory that is missing, or whose disk is.
 pub(super) async fn newest(config: &BackupConfig) -> Result<Option<Manifest>, String> {
     // This comes first, because an access can cause the mount.
-    let newest = backup::newest(&open(config)?).await;
+    let newest = backup::newest_readable(&open(config)?).await;
     if is_directory(config) {
         mounts::check(config.target.as_ref())?;
     }

@@ -12,7 +12,7 @@ use backend::{Backend, Fault};
 use bolt::{Reader, Writer};
 use bytes::Bytes;
 use state::database::{
-    self, Bucket, Item, KEY, LIMITS, META, OpenState, REGISTRY, STORAGE_VERSION, V2,
+    self, Bucket, Item, KEY, LIMITS, META, OpenState, REGISTRY, STORAGE_VERSION, TIMELINE, V2,
 };
 use state::{CommonVersion, Level, Published, Version};
 
@@ -83,7 +83,7 @@ impl Database {
     }
 
     /// The database of a member of etcd. If that was restored from a snapshot of etcdd, it may have
-    /// buckets with the v2 store, limits and the registry, which etcd has never used.
+    /// buckets of etcdd, which etcd has never used.
     pub(super) fn without_own_buckets(self) -> Self {
         Self { v2: Some(Vec::new()), ..self }
     }
@@ -114,7 +114,7 @@ impl Database {
             if let Some(records) = self.v2.as_ref().filter(|_| name == V2) {
                 return Ok(Box::new(records.iter().cloned().map(Ok::<_, Fault>)));
             }
-            if self.v2.is_some() && [LIMITS, REGISTRY].contains(&name) {
+            if self.v2.is_some() && [LIMITS, REGISTRY, TIMELINE].contains(&name) {
                 return Ok(Box::new(iter::empty()));
             }
             let records = self.reader.records(name.as_bytes()).map_err(fault)?;

@@ -78,7 +78,7 @@ impl Restore {
     /// The flags contradict each other, the file is damaged, a directory exists, or the disk fails.
     pub fn run(&self, chosen: &ChosenStores, tell: &mut dyn FnMut(Progress)) -> Result<(), Error> {
         check_keeps(chosen)?;
-        let (identity, members) = self.members()?;
+        self.members()?;
         if Target::is_free(&self.data_dir) != Ok(true) {
             let path = &self.data_dir;
             return Err(Error::DataDir(format!(
@@ -88,6 +88,20 @@ impl Restore {
         if let Some(path) = self.wal_dir.as_ref().filter(|path| path.exists()) {
             return Err(Error::DataDir(format!("wal-dir {path:?} exists")));
         }
+        self.run_in_place(chosen, tell)
+    }
+
+    /// Like [`run`](Self::run), but the log's directory may be an empty mount point.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run).
+    pub fn run_in_place(
+        &self,
+        chosen: &ChosenStores,
+        tell: &mut dyn FnMut(Progress),
+    ) -> Result<(), Error> {
+        let (identity, members) = self.members()?;
         let file = SnapshotFile { path: &self.snapshot, skips_hash_check: self.skips_hash_check };
         let database = file.open()?;
         let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
@@ -228,10 +242,11 @@ pub(super) fn found(
     // As in etcd, the log continues as if one entry had added each member. The index 0 would stand
     // for an empty engine.
     let applied = Position { term: FIRST_TERM, index: Index(members.current.len().max(1) as u64) };
-    // With a v2 store or limits, the last of these entries raises the level instead.
+    // If the data needs a level, the last of these entries raises the level instead.
     let level = Some(database::needed_level(&*backend.view())?).filter(|it| *it > Level::FIRST);
     let index = Index(applied.index.0 - u64::from(level.is_some()));
     database::set_members(&**backend, members, Position { index, ..applied })?;
+    database::fork_timeline(&**backend, bump)?;
     if bump > 0 && database::bump(&**backend, bump)?.is_none() {
         let text = format!("--bump-revision={bump}: the revision would be too large");
         return Err(Error::DataDir(text));

@@ -45,12 +45,17 @@ impl Handle {
         Err(Error::TooManyRequests)
     }
 
+    /// Stops the member after a short while, because a peer has proven its removal.
+    pub fn accept_removal(&self) {
+        self.0.shutdown.stop_removed();
+    }
+
     /// Adds a learner, even while a voter is down.
     pub async fn add_spare(&self, learner: Member) -> Result<Arc<Members>, Error> {
         self.0.members.add_spare(learner).await
     }
 
-    /// Reports each change of the members and of the registry.
+    /// Reports each change of the members, the registry and the timeline.
     #[must_use]
     pub fn watch_cluster(&self) -> watch::Receiver<()> {
         self.0.latest.cluster_changed.subscribe()

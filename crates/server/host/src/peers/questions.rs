@@ -60,7 +60,9 @@ impl Peers {
         let answered = self.calls.register(ticket)?;
         let asking = Asking { peers: self, ticket };
         let transport = self.transport().ok_or(Error::Stopped)?;
-        let (call, request) = (CallTicket(ticket.0), question.into_wire());
+        let call = CallTicket(ticket.0);
+        let request =
+            [&question.into_wire()[..], self.latest.timeline_gate().tag()].concat().into();
         match token {
             Some(token) => transport.call_with_token(to, call, request, token),
             None => transport.call(to, call, request),

@@ -9,9 +9,12 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use hosting::entropy;
 use node::encode_change;
 use raftlog::{Opened, ReadError, TermRun};
-use state::{Machine, MemberChange, Members, Published, foresee};
+use recovery::{ForkCause, TimelineId};
+use state::{CommonVersion, Machine, MemberChange, Members, Published, foresee, with_timeline};
 use tracing::info;
 use units::{Entry, EntryKind, HardState, Index, Position, Term, Time};
 
@@ -22,7 +25,8 @@ use crate::log_lines;
 /// How many bytes of entries are read and applied at once. This limits the memory of a recovery.
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// Removes all other members, and applies the whole log. The log must match the engine.
+/// Removes all other members, applies the whole log, and starts a timeline. The log must match the
+/// engine.
 pub(crate) fn force_new_cluster(
     opened: &mut Opened,
     machine: &mut Machine,
@@ -41,6 +45,7 @@ pub(crate) fn force_new_cluster(
     let others = members.current.keys().filter(|id| **id != own);
     let changes = promotion.into_iter().chain(others.map(|id| MemberChange::Remove { id: *id }));
     let former_commit = opened.hard_state.commit;
+    let changes = changes.map(|it| (EntryKind::ConfChange, encode_change(&it.to_conf_change(0))));
     commit(opened, kept, changes)?;
     info!(
         "cluster-id" = %opened.identity.cluster,
@@ -50,6 +55,25 @@ pub(crate) fn force_new_cluster(
         "forcing restart member"
     );
     // This happens before the node starts, so that it never follows a leader of the old cluster.
+    apply_all(opened, machine, config)?;
+    // The fork point is known only after the last entry.
+    fork(opened, machine, config)
+}
+
+/// Starts a timeline, unless the cluster has none.
+fn fork(opened: &mut Opened, machine: &mut Machine, config: &Config) -> Result<(), StopReason> {
+    let state = Arc::clone(machine.published());
+    let timeline = state.timeline().fork(state.snapshot.revision().0, ForkCause::Forced);
+    let Some(version) = state.cluster_version.filter(|_| !timeline.is_unknown()) else {
+        return Ok(());
+    };
+    let command = CommonVersion { version, level: state.level }.command();
+    let command = with_timeline(command, &timeline.or_id(TimelineId(entropy())));
+    commit(opened, opened.last.index, [(EntryKind::Normal, state::encode(&command))])?;
+    apply_all(opened, machine, config)
+}
+
+fn apply_all(opened: &Opened, machine: &mut Machine, config: &Config) -> Result<(), StopReason> {
     while machine.published().applied.index < opened.last.index {
         let entries = read_after(opened, machine.published().applied.index)?;
         let former = Arc::clone(machine.published());
@@ -80,17 +104,16 @@ fn last_members(
     Ok((members, kept))
 }
 
-/// Appends the changes after the index `kept`, in a new term, and commits the whole log.
+/// Appends entries after the index `kept`, in a new term, and commits the whole log.
 fn commit(
     opened: &mut Opened,
     kept: Index,
-    changes: impl Iterator<Item = MemberChange>,
+    appended: impl IntoIterator<Item = (EntryKind, Bytes)>,
 ) -> Result<(), raftlog::Fault> {
     let term = Term(opened.hard_state.term.max(opened.last.term).0 + 1);
-    let entries = (kept.next().0..).zip(changes).map(|(index, change)| {
-        let data = encode_change(&change.to_conf_change(0));
-        Entry { kind: EntryKind::ConfChange, term, index: Index(index), data }
-    });
+    let entries = (kept.next().0..).zip(appended);
+    let entries =
+        entries.map(|(index, (kind, data))| Entry { kind, term, index: Index(index), data });
     let entries: Vec<Entry> = entries.collect();
     // The member starts from these fields and does not open the log again.
     if let Some(last) = entries.last() {

@@ -25,6 +25,7 @@ use crate::metrics_page::MetricsPage;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, first_election, probing};
 use crate::queues::Queues;
+use crate::removal_claims::RemovalClaims;
 use crate::requests::{
     Answers, Handover, Leases, MemberChanges, ReadGroups, Registration, Requests, checkpointing,
     full_journal, own_proposals, v2_expiry,
@@ -50,6 +51,7 @@ pub(super) struct Foundation {
     pub(super) config: Arc<Config>,
     pub(super) clock: Clock,
     pub(super) high_water_mark: Option<home::HighWaterMark>,
+    pub(super) removal_claims: Option<Arc<RemovalClaims>>,
     pub(super) ids: Arc<Ids>,
     pub(super) latest: Arc<Latest>,
     pub(super) memory: Memory,
@@ -76,7 +78,7 @@ impl Foundation {
         let effects = self.effects(proposer, upkeep_sender);
         let (answers, upkeep) = self.requests(&effects);
         let recipients = Arc::new(wire!(Recipients {
-            self: [free_space, latest, metrics, queues, spool, runtime],
+            self: [free_space, latest, metrics, queues, removal_claims, spool, runtime],
             effects: [peers, shutdown];
             effects: Arc::clone(&effects),
             answers: Arc::clone(&answers),

@@ -362,6 +362,9 @@ impl Effects {
         }
         log_lines::cluster_changes(&self.latest, published);
         self.lease_memory.set(published.leases);
+        if !self.latest.peek(|former| Arc::ptr_eq(former.timeline(), published.timeline())) {
+            self.queues.post(Event::Timeline(Arc::clone(published.timeline())));
+        }
         self.latest.publish(Arc::clone(published));
         self.peers.update(published);
         self.engine_sync.note_published(published.applied.index);

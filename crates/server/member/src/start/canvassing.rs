@@ -36,12 +36,14 @@ pub(super) async fn carry_out(
             .map_or_else(Event::Declined, |()| Event::Done),
         Effect::ListBackups => match &config.cluster.autopilot.backups {
             #[cfg(feature = "backups")]
-            Some(target) => match backups::has_any(target).await {
-                Ok(has_any) => Event::BackupsListed(has_any),
-                Err(why) => {
-                    Event::Declined(format!("--backup-target, which may have backups: {why}"))
+            Some(target) => {
+                match backups::must_restore(target, &config.cluster.autopilot.restore).await {
+                    Ok(has_any) => Event::BackupsListed(has_any),
+                    Err(why) => {
+                        Event::Declined(format!("--backup-target, which may have backups: {why}"))
+                    }
                 }
-            },
+            }
             _ => Event::BackupsListed(false),
         },
         Effect::Draw(founders) => {

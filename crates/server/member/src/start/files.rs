@@ -8,6 +8,7 @@ use datadir::{LocalCopy, shell_word};
 use host::Space;
 use lifecycle::{Directory, Effect, Event, LogSummary, RepairNote};
 use raftlog::Opened;
+use recovery::fencing::TimelineRecord;
 use state::{Machine, Member};
 use tracing::{info, warn};
 use transport::Peer;
@@ -53,6 +54,7 @@ impl Files {
                 // An operator may have removed only the log and the engine of a former member.
                 if self.log.is_none() {
                     plan.data.high_water_mark().reset().map_err(datadir::Error::from)?;
+                    plan.recovery_files().set_timeline(&TimelineRecord::default())?;
                 }
             }
             Effect::CreateEngine => drop(self.engine(plan)?),

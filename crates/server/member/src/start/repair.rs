@@ -50,7 +50,7 @@ async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result
     blocking::<_, Error>(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
     check_closed(plan, identity).await?;
     let (workers, among_peers) = among_peers(&mut peers)?;
-    let rescue = Arc::new(Rescue::default());
+    let rescue = Arc::new(Rescue::on(&plan.recovery_files().timeline()?.timeline));
     let (transport, carried) = plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
     let serving = serve_peers(peers, carried, workers, plan)?;
     let config = state::Config { node: identity.node, ..plan.host_config().state };

@@ -19,6 +19,7 @@ use crate::failure::Failure;
 use crate::piloting::Piloting;
 use crate::plan::{Begun, Carried, Plan, blocking};
 use crate::serving::{Servers, among_peers};
+use crate::timelines;
 
 /// The pause before a member that starts repeats a read. A member with a full disk is refused at
 /// once.
@@ -54,13 +55,29 @@ impl Running {
         mut port: Bound,
         distrusts: bool,
     ) -> Result<Self, Failure> {
+        let record = plan.recovery_files().timeline()?;
         let (workers, site) = among_peers(&mut port)?;
         match blocking(plan, move |plan| plan.start(begun, site, distrusts)).await {
             Ok((handle, carried)) => {
                 let peer_port = Some((port, carried, workers));
                 let pending = Mutex::new(Pending { distrusts, peer_port, joining: None });
                 let piloting = Piloting::new(&handle, plan);
-                Ok(Self { handle, api: None, piloting, tasks: JoinSet::new(), pending })
+                let (pilot, mut tasks) = (&piloting.pilot, JoinSet::new());
+                if let Some(claims) = plan.resources.removal_claims.clone() {
+                    tasks.spawn(timelines::monitor(
+                        plan.clone(),
+                        handle.clone(),
+                        pilot.clone(),
+                        record,
+                    ));
+                    tasks.spawn(timelines::verify_removals(
+                        plan.clone(),
+                        handle.clone(),
+                        pilot.clone(),
+                        claims,
+                    ));
+                }
+                Ok(Self { handle, api: None, piloting, tasks, pending })
             }
             Err(failure) => {
                 // The transport may have sockets on that thread. They are free when this returns.

@@ -16,6 +16,9 @@ use crate::doctor::schedule::BackupSchedule;
 use crate::doctor::survey::{Member, Survey};
 use crate::inspect::escape;
 
+/// After so many seconds, each member that shares the target has seen its first backup.
+const LOOKED_AFTER_S: f64 = 15.0;
+
 pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut Report) {
     let now = &evidence.now;
     for certificates in &evidence.certificates {
@@ -30,6 +33,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
     if let Some(schedule) = BackupSchedule::of(now) {
         scheduled_backup(schedule, report);
         report.findings.extend(unread_backups(now, schedule));
+        report.findings.extend(broken_backups(now));
     }
     if let Some(backups) = &options.backups {
         backup(now, backups, &options.thresholds, report);
@@ -191,16 +195,30 @@ fn scheduled_backup(schedule: BackupSchedule, report: &mut Report) {
 fn unread_backups(now: &Survey, schedule: BackupSchedule) -> Option<Finding> {
     let limit_s = schedule.age_s.filter(|_| !schedule.is_overdue)? + 2.0 * schedule.interval_s;
     let failing = now.measured().filter(|(_, page)| {
-        page.value("etcdd_backup_failures_total") > Some(0.0)
-            && (page.value("etcdd_backup_exists") == Some(0.0)
-                || page.value("etcdd_backup_age_seconds") > Some(limit_s))
+        let age_s = page.value("etcdd_backup_age_seconds");
+        // A member without a backup shows its uptime, and looks for one every few seconds.
+        let has_looked = age_s.is_some_and(|uptime_s| uptime_s > LOOKED_AFTER_S)
+            && schedule.age_s > Some(LOOKED_AFTER_S)
+            || page.value("etcdd_backup_failures_total") > Some(0.0);
+        age_s > Some(limit_s) || page.value("etcdd_backup_exists") == Some(0.0) && has_looked
     });
     let members = Vec::from_iter(failing.map(|(member, _)| member));
     members.first()?;
     let evidence = members.iter().map(|it| format!("{} fails to read the newest one", it.label()));
-    let advice = "mount the target there, and give the members' user one ID on all machines";
+    let advice = "all members must share one target: mount it there, and give the members' user \
+        one ID on all machines";
     let finding = Finding::new(Check::BackupMissing, Severity::Warning, "members lack the backups");
     Some(finding.because(evidence).of(members).mend(advice, "etcdctl autopilot events"))
+}
+
+fn broken_backups(now: &Survey) -> Option<Finding> {
+    let (member, _) =
+        now.measured().find(|(_, page)| page.value("etcdd_backup_chain_broken") > Some(0.0))?;
+    let line = format!("{} has found a missing or damaged file within a day", member.label());
+    let advice = "a full backup replaces the chain, but its times may not be restorable; check \
+        the target's storage";
+    let finding = Finding::new(Check::BackupBroken, Severity::Warning, "a backup chain was broken");
+    Some(finding.because([line]).mend(advice, "etcdctl autopilot events"))
 }
 
 fn backup(now: &Survey, backups: &Backups, thresholds: &Thresholds, report: &mut Report) {

@@ -1,0 +1,92 @@
+//! Deletes expired chains.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use recovery::retention::{BackupClock, ChainAge, expired_backups};
+
+use crate::catalog::{Catalog, RestorePoint, hold_name, manifest_name};
+use crate::error::Error;
+use crate::store::Store;
+
+/// Which chains to keep. A chain is kept if either field requires it, or if it is the newest.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// This many of the newest chains are kept.
+    pub chains: u64,
+    /// Every time within this period before the present remains restorable.
+    pub period: Duration,
+    /// Whether to delete backups even if it is unknown whether the later ones continue them.
+    pub allow_new_cluster: bool,
+    /// The accumulated time of a member. With it, the period must have passed on both clocks.
+    pub clock: Option<BackupClock>,
+}
+
+/// The result of [`prune`].
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Pruned {
+    /// The number of deleted backups.
+    pub deleted: usize,
+    /// The number of backups that are kept only because a later one could not be compared with
+    /// them.
+    pub held: usize,
+}
+
+/// Deletes the chains that are not to be kept.
+pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error> {
+    let mut catalog = Catalog::read(store).await?;
+    if retention.allow_new_cluster {
+        while let Some(number) = catalog.holds.pop_first() {
+            store.delete(&hold_name(number)).await?;
+        }
+    }
+    let Some((kept_from, newest)) = needed(&catalog, retention).await? else {
+        return Ok(Pruned::default());
+    };
+    let expired = expired_backups(kept_from, catalog.holds.last().copied());
+    let pruned = Pruned {
+        deleted: catalog.numbers.range(expired.clone()).count(),
+        held: catalog.numbers.range(..expired.start).count(),
+    };
+    if pruned.deleted > 0 {
+        // No backup has this number. Credentials that may not delete fail before the download.
+        store.delete(&hold_name(0)).await?;
+        // Only the content of the files shows that a backup remains that can be restored.
+        for backup in catalog.chain(RestorePoint::Number(newest)).await? {
+            let fetched = store.fetch(&backup).await.map_err(Error::from);
+            fetched.map_err(|error| Error(format!("nothing is deleted: {error}")))?;
+        }
+    }
+    // In this order, all backups that remain after an interruption can be restored.
+    for number in catalog.numbers.range(expired.clone()).rev() {
+        store.delete(&manifest_name(*number)).await?;
+    }
+    let claims = catalog.claims.range(expired.clone()).flat_map(|(_, claims)| claims);
+    let files = catalog.files.range(expired).flat_map(|(_, names)| names);
+    for name in files.chain(claims.map(|(_, name)| name)) {
+        store.delete(name).await?;
+    }
+    Ok(pruned)
+}
+
+/// The oldest and the newest backup of the intact chains to keep; `None` if all are needed.
+async fn needed(catalog: &Catalog<'_>, retention: Retention) -> Result<Option<(u64, u64)>, Error> {
+    let (mut kept_from, mut chains, mut newest) = (u64::MAX, 0, 0);
+    while let Some(last) = catalog.readable_before(kept_from).await? {
+        kept_from = last.chain.first;
+        // A chain that cannot be restored must not displace one that can.
+        if !catalog.is_complete(&last).await? {
+            continue;
+        }
+        (chains, newest) = (chains + 1, newest.max(last.number));
+        let age = ChainAge {
+            wall: Timestamp::now().duration_since(last.chain.began).try_into().unwrap_or_default(),
+            monotonic: retention.clock.map(|now| now.since_chain_of(last.clock())),
+        };
+        if chains >= retention.chains && age.covers(retention.period) {
+            return Ok(Some((kept_from, newest)));
+        }
+    }
+    Ok(None)
+}

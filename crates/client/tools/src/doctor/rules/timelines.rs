@@ -1,0 +1,64 @@
+//! Members that are on different timelines.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use recovery::{Timeline, TimelineRelation};
+
+use super::words::counted;
+use crate::doctor::evidence::Evidence;
+use crate::doctor::report::{Check, Finding, Severity};
+use crate::inspect::escape;
+
+const ADVICE: &str = "choose the side to keep, and send all clients there; stop the other side's \
+    members, and save their data with `etcdutl snapshot save --data-dir DIR other.db`; the command \
+    below lists the keys to copy back; move their data directories away, and add them again; if a \
+    member that you keep is fenced, run `etcdutl unfence --data-dir DIR`; if backups are refused \
+    afterwards, save one with --new-cluster";
+
+/// The members on one timeline.
+#[derive(Default)]
+struct TimelineSide {
+    timeline: Timeline,
+    urls: BTreeSet<String>,
+    revision: i64,
+    has_leader: bool,
+}
+
+pub(super) fn split_brain(evidence: &Evidence) -> Option<Finding> {
+    evidence.timelines.first_key_value()?;
+    let mut sides = BTreeMap::<&str, TimelineSide>::new();
+    for status in evidence.timelines.values().flatten().flatten() {
+        let side = sides.entry(&status.timeline).or_default();
+        side.timeline = status.timeline.parse().unwrap_or_default();
+        side.urls.insert(escape(status.peer_url.as_bytes()));
+        side.revision = side.revision.max(status.revision);
+        side.has_leader |= status.has_leader;
+    }
+    // Each side is compared with the next one.
+    let pairs = sides.values().zip(sides.values().cycle().skip(1));
+    let lines = pairs.map(|(side, other)| describe(side, &other.timeline));
+    let errors = evidence.timelines.values().filter_map(|sides| sides.as_ref().err());
+    let errors = errors.map(|why| format!("the details cannot be read: {why}"));
+    let finding =
+        Finding::new(Check::SplitBrain, Severity::Critical, "members are on different timelines");
+    let finding = finding.of(evidence.timelines.keys().filter_map(|id| evidence.now.member(*id)));
+    Some(finding.because(lines.chain(errors)).mend(ADVICE, "etcdctl diff --to-snapshot=other.db"))
+}
+
+fn describe(side: &TimelineSide, other: &Timeline) -> String {
+    let TimelineSide { timeline, urls, revision, has_leader } = side;
+    let origin = match timeline.compare(other) {
+        TimelineRelation::Ancestor => "the original",
+        TimelineRelation::Unrelated => "bootstrapped separately",
+        _ => "restored or forced",
+    };
+    let since = timeline.fork_point(other).map(|at| format!(" since the fork at revision {at}"));
+    format!(
+        "timeline {} ({origin}) at {} {}, and has {}{}",
+        timeline.id.map_or("without an ID".to_owned(), |id| id.to_string()),
+        Vec::from_iter(urls.iter().cloned()).join(", "),
+        if *has_leader { "accepts writes" } else { "has no leader" },
+        counted(timeline.writes_since_fork(other, *revision), "write"),
+        since.unwrap_or_default()
+    )
+}

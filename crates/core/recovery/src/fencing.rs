@@ -1,0 +1,152 @@
+//! What a member does when it finds another timeline at a peer URL.
+//!
+//! | the member | finds | it |
+//! |---|---|---|
+//! | is starting, or has no quorum | a successor at a voter's URL | is fenced: it stays out |
+//! | otherwise | any conflicting timeline | reports it, and keeps running |
+//!
+//! Only a dialed URL counts. A copy that runs elsewhere can call a member, but cannot fence it.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use serde::{Deserialize, Serialize};
+use units::planted;
+
+use crate::timeline::{Timeline, TimelineId, TimelineRelation};
+
+/// The former peers that a member keeps dialing. This is enough for two clusters of nine voters.
+const FORMER_PEERS_MAX: usize = 16;
+
+/// What a running member says about its history.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct TimelineReport {
+    /// The cluster's ID.
+    pub cluster: u64,
+    /// The member's timeline.
+    pub timeline: Timeline,
+    /// Its newest revision.
+    pub revision: i64,
+    /// Whether it leads, or reaches its leader.
+    pub has_leader: bool,
+}
+
+/// What a member remembers about its timeline, even if its engine is lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct TimelineRecord {
+    cluster: u64,
+    /// The member's timeline.
+    pub timeline: Timeline,
+    /// The peer URLs of the other voters.
+    pub voters: Vec<String>,
+    /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still run.
+    pub former_peers: Vec<String>,
+    fence: Option<SuccessorFound>,
+    /// The successors that an operator has rejected.
+    rejected: Vec<TimelineId>,
+}
+
+/// Why a member is fenced.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, thiserror::Error)]
+#[error(
+    "this member is fenced: {url} was restored or forced, and has continued this cluster from \
+     revision {fork_point} as timeline {successor}"
+)]
+pub struct SuccessorFound {
+    url: String,
+    successor: TimelineId,
+    fork_point: i64,
+}
+
+impl TimelineRecord {
+    /// Records the member's present state. A new timeline is not fenced.
+    pub fn update(&mut self, cluster: u64, timeline: &Timeline, voters: Vec<String>) {
+        let former = mem::replace(&mut self.voters, voters);
+        if self.timeline.compare(timeline).differs() {
+            (self.fence, self.rejected) = (None, Vec::new());
+            self.former_peers.splice(..0, former);
+            self.former_peers.truncate(FORMER_PEERS_MAX);
+        }
+        self.former_peers.retain(|url| !self.voters.contains(url));
+        (self.cluster, self.timeline) = (cluster, timeline.clone());
+    }
+
+    /// Whether the reporting member has another history of this cluster. An address can also pass
+    /// to a different cluster, which is no conflict.
+    #[must_use]
+    pub fn conflicts_with(&self, report: &TimelineReport) -> bool {
+        let relation = self.timeline.compare(&report.timeline);
+        relation.is_fork() || relation.differs() && report.cluster == self.cluster
+    }
+
+    /// Fences the member if this URL is a voter's and runs a successor. Call this only for a
+    /// member that is starting or has no quorum.
+    pub fn fence_if_superseded(&mut self, url: &String, report: &TimelineReport) {
+        // A restored member without an ID has never had a leader, and may never get one.
+        if let Some(successor) = report.timeline.id.filter(|id| !self.rejected.contains(id))
+            && self.voters.contains(url)
+            && self.timeline.compare(&report.timeline) == TimelineRelation::Ancestor
+            && let Some(fork_point) = self.timeline.fork_point(&report.timeline)
+        {
+            self.fence = Some(SuccessorFound { url: url.clone(), successor, fork_point });
+        }
+    }
+
+    /// Why the member must stay out, if it must.
+    #[must_use]
+    pub fn fence(&self) -> Option<&SuccessorFound> {
+        self.fence.as_ref()
+    }
+
+    /// The record as the next start reads it.
+    #[must_use]
+    pub fn reloaded(self) -> Self {
+        Self { fence: self.fence.filter(|_| !planted!(FenceForgotten)), ..self }
+    }
+
+    /// Lifts the fence, and returns the successor. That timeline cannot fence the member again.
+    pub fn unfence(&mut self) -> Option<TimelineId> {
+        let successor = self.fence.take()?.successor;
+        self.rejected.push(successor);
+        Some(successor)
+    }
+}
+
+/// Whether a member believes a peer that says that it was removed. `--force-new-cluster` removes
+/// all other members, but only on its own timeline.
+#[must_use]
+pub fn accepts_removal(own: &Timeline, peer: &Timeline) -> bool {
+    !own.compare(peer).differs() || planted!(OtherTimelineRemoves)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    fn is_fenced_by(record: &mut TimelineRecord, url: &str, timeline: &str) -> bool {
+        let timeline = timeline.parse().unwrap();
+        let report = TimelineReport { cluster: 1, timeline, revision: 9, has_leader: true };
+        record.fence_if_superseded(&url.into(), &report);
+        record.fence().is_some()
+    }
+
+    #[test]
+    fn only_a_successor_at_a_voters_url_fences_and_only_until_it_is_rejected() {
+        let mut record = TimelineRecord::default();
+        record.update(1, &"b,a@1".parse().unwrap(), vec!["voter".into()]);
+        for timeline in ["", "a", "b,a@1", "c,a@1", "c", ",b@5+0,a@1"] {
+            assert!(!is_fenced_by(&mut record, "voter", timeline), "{timeline}");
+        }
+        assert!(!is_fenced_by(&mut record, "elsewhere", "c,b@5,a@1"));
+        assert!(is_fenced_by(&mut record, "voter", "c,b@5,a@1"));
+        assert_eq!(record.unfence(), Some(TimelineId(0xc)));
+        assert!(!is_fenced_by(&mut record, "voter", "c,b@5,a@1"));
+        assert!(is_fenced_by(&mut record, "voter", "d,b@5,a@1"));
+
+        record.update(1, &"e,b@7,a@1".parse().unwrap(), vec![]);
+        assert_eq!((record.fence, record.former_peers), (None, vec!["voter".into()]));
+    }
+}

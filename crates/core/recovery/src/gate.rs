@@ -1,0 +1,93 @@
+//! Tags peer messages with the sender's timeline, and checks the tags of others.
+//!
+//! A peer message is a version byte followed by protobuf. The tag is one more field at its end,
+//! which etcd and older releases skip. So every transport carries it unchanged.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use prost::Message;
+use units::planted;
+
+use crate::timeline::{Timeline, TimelineRelation};
+
+/// A member's timeline, prepared for checking each message. The default accepts all messages.
+#[derive(Clone, Debug, Default)]
+pub struct TimelineGate {
+    timeline: Timeline,
+    tag: Vec<u8>,
+}
+
+#[derive(Message)]
+struct Tagged {
+    #[prost(string, tag = "100")]
+    timeline: String,
+}
+
+impl TimelineGate {
+    /// The gate of a member on this timeline.
+    #[must_use]
+    pub fn new(timeline: &Timeline) -> Self {
+        // The parent and the root show whether two timelines differ, and whether they are related.
+        let mut short = timeline.clone();
+        if let [parent, .., root] = short.ancestors[..] {
+            short.ancestors = [parent, root].into();
+        }
+        let tag = Tagged { timeline: short.to_string() }.encode_to_vec();
+        Self { timeline: timeline.clone(), tag }
+    }
+
+    /// The bytes to append to each message. The unknown timeline has none.
+    #[must_use]
+    pub fn tag(&self) -> &[u8] {
+        &self.tag
+    }
+
+    /// Whether the message may be from this timeline.
+    #[must_use]
+    pub fn admits(&self, message: &[u8]) -> bool {
+        message.ends_with(&self.tag)
+            || !self.relation_to(message).differs()
+            || planted!(TimelineUnchecked)
+    }
+
+    /// Whether this timeline began with a bootstrap, and that of the message with another one.
+    #[must_use]
+    pub fn is_other_bootstrap(&self, message: &[u8]) -> bool {
+        self.timeline.ancestors.is_empty()
+            && self.relation_to(message) == TimelineRelation::Unrelated
+    }
+
+    /// A malformed message has the unknown timeline. Its own decoder rejects it.
+    fn relation_to(&self, message: &[u8]) -> TimelineRelation {
+        let tagged = Tagged::decode(message.get(1..).unwrap_or_default()).unwrap_or_default();
+        self.timeline.compare(&tagged.timeline.parse().unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gate(timeline: &str) -> TimelineGate {
+        TimelineGate::new(&timeline.parse().unwrap())
+    }
+
+    #[test]
+    fn only_the_tag_of_another_timeline_is_rejected() {
+        let message = |timeline| [&[1, 8, 3], gate(timeline).tag()].concat();
+        let senders = ["a", "", "b", "d,c@3,b@2,a@1"].map(message);
+        assert_eq!(senders.each_ref().map(|it| gate("a").admits(it)), [true, true, false, false]);
+        assert!(senders.iter().all(|it| gate("").admits(it)));
+        assert_eq!(
+            senders.map(|it| gate("a").is_other_bootstrap(&it)),
+            [false, false, true, false]
+        );
+    }
+
+    #[test]
+    fn a_value_that_looks_like_a_tag_is_not_one() {
+        let value = gate("b").tag;
+        assert!(gate("a").admits(&[&[1, 0x3a, value.len() as u8], &value[..]].concat()));
+    }
+}

@@ -1,0 +1,42 @@
+//! The decisions of disaster recovery.
+//!
+//! Cluster and member IDs survive `--force-new-cluster`, and a restore or a bootstrap can repeat
+//! them. So only a [`Timeline`] answers whether two members or backups have the same history.
+//!
+//! | module | decides | used by |
+//! |---|---|---|
+//! | [`TimelineGate`] | which peer messages are accepted | `node`, `host` |
+//! | [`fencing`] | which peers conflict, and whether a member stays out | `member` |
+//! | [`force`] | whether `--force-new-cluster` acts | `member` |
+//! | [`succession`] | whether a cluster may add a backup to a target | `backup` |
+//! | [`retention`] | what has expired, and which backup a time selects | `backup`, `autopilot` |
+//! | [`scrub`] | which backup is read back next | `autopilot` |
+//!
+//! # Invariants
+//!
+//! - An unknown timeline never blocks a peer.
+//! - A member with a quorum is never fenced.
+//! - A backup extends a chain only if the cluster is known to continue that chain.
+//!
+//! # What it does not know
+//!
+//! Clocks, randomness, sockets and files. `sim` runs these decisions in `disasters.rs`.
+//!
+//! # Where to start
+//!
+//! [`Timeline::compare`].
+
+#![no_std]
+
+extern crate alloc;
+
+pub mod fencing;
+pub mod force;
+mod gate;
+pub mod retention;
+pub mod scrub;
+pub mod succession;
+mod timeline;
+
+pub use gate::TimelineGate;
+pub use timeline::{Fork, ForkCause, MalformedTimeline, Timeline, TimelineId, TimelineRelation};

@@ -1,0 +1,275 @@
+//! The identity of a cluster's history, and its text form.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::str::FromStr;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+/// The ancestors that a timeline remembers: the first one and the latest ones. They take 2 kB.
+pub(crate) const ANCESTORS_MAX: usize = 32;
+
+/// The random ID of a timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimelineId(pub u64);
+
+/// One history of a cluster. Each bootstrap, restore and `--force-new-cluster` starts a new one.
+/// The default is the unknown timeline of etcd, of older releases, and of an empty member.
+///
+/// The text form is the ID and the ancestors, separated by commas. An ancestor is `ID@REVISION`,
+/// followed by `+BUMP` if it was restored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Timeline {
+    /// `None` until the first leader has committed it.
+    pub id: Option<TimelineId>,
+    /// The parent comes first.
+    pub ancestors: Vec<Fork>,
+}
+
+/// The point at which a timeline was left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Fork {
+    /// The timeline that was left.
+    pub parent: TimelineId,
+    /// The last revision that both timelines share.
+    pub revision: i64,
+    /// What the operator did.
+    pub cause: ForkCause,
+}
+
+/// Why a timeline was left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ForkCause {
+    /// `--force-new-cluster`
+    Forced,
+    /// A restore, which has raised the revision by this much.
+    Restored(u64),
+}
+
+/// What one timeline is to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimelineRelation {
+    /// They have the same ID.
+    Same,
+    /// The other one was forked from it, directly or not.
+    Ancestor,
+    /// It was forked from the other one, directly or not.
+    Descendant,
+    /// Both were forked from a third one.
+    Diverged,
+    /// They have no common ancestor.
+    Unrelated,
+    /// One of them has no ID, and may still adopt the other.
+    Unknown,
+}
+
+/// A text is not the text form of a [`Timeline`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the timeline is malformed")]
+#[non_exhaustive]
+pub struct MalformedTimeline;
+
+impl Timeline {
+    /// What this timeline is to the other one.
+    #[must_use]
+    pub fn compare(&self, other: &Self) -> TimelineRelation {
+        let lacks_id = self.id.is_none() || other.id.is_none();
+        // Members that were restored from one snapshot wait for the same leader.
+        let is_same_restore = lacks_id && self.ancestors.first() == other.ancestors.first();
+        if self.is_unknown() || other.is_unknown() || is_same_restore {
+            return TimelineRelation::Unknown;
+        }
+        match self.common_ancestor(other) {
+            None => TimelineRelation::Unrelated,
+            common if common == self.id && common == other.id => TimelineRelation::Same,
+            common if common == self.id => TimelineRelation::Ancestor,
+            common if common == other.id => TimelineRelation::Descendant,
+            Some(_) => TimelineRelation::Diverged,
+        }
+    }
+
+    /// Whether it has neither an ID nor an ancestor.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        self.id.is_none() && self.ancestors.is_empty()
+    }
+
+    /// The same timeline, which takes this ID unless it has one.
+    #[must_use]
+    pub fn or_id(&self, id: TimelineId) -> Self {
+        Self { id: self.id.or(Some(id)), ..self.clone() }
+    }
+
+    /// The timeline that leaves this one after a revision. It has no ID yet.
+    #[must_use]
+    pub fn fork(&self, revision: i64, cause: ForkCause) -> Self {
+        let fork = self.id.map(|parent| Fork { parent, revision, cause });
+        let mut ancestors = Vec::from_iter(fork.iter().chain(&self.ancestors).copied());
+        if ancestors.len() > ANCESTORS_MAX {
+            ancestors.remove(ANCESTORS_MAX - 1);
+        }
+        Self { id: None, ancestors }
+    }
+
+    /// The last revision that two different timelines share; `None` if they are not related.
+    #[must_use]
+    pub fn fork_point(&self, other: &Self) -> Option<i64> {
+        let common = self.common_ancestor(other)?;
+        let forks = self.ancestors.iter().chain(&other.ancestors);
+        forks.filter(|fork| fork.parent == common).map(|fork| fork.revision).min()
+    }
+
+    /// How many of this timeline's writes up to a revision the other one lacks.
+    #[must_use]
+    pub fn writes_since_fork(&self, other: &Self, revision: i64) -> u64 {
+        let common = self.common_ancestor(other);
+        // Every history begins with revision 1, which is not a write.
+        let shared = self.fork_point(other).unwrap_or(1);
+        let forks = self.ids().zip(&self.ancestors);
+        let forks = forks.take_while(|(child, _)| common.is_none() || *child != common);
+        let revisions = u64::try_from(revision.saturating_sub(shared)).unwrap_or(0);
+        forks.fold(revisions, |writes, (_, fork)| match fork.cause {
+            ForkCause::Restored(bump) => writes.saturating_sub(bump),
+            ForkCause::Forced => writes,
+        })
+    }
+
+    /// The newest timeline in both lineages. It can be one of the two.
+    fn common_ancestor(&self, other: &Self) -> Option<TimelineId> {
+        self.ids().flatten().find(|id| other.ids().any(|theirs| theirs == Some(*id)))
+    }
+
+    fn ids(&self) -> impl Iterator<Item = Option<TimelineId>> {
+        [self.id].into_iter().chain(self.ancestors.iter().map(|fork| Some(fork.parent)))
+    }
+}
+
+impl TimelineRelation {
+    /// Whether the timelines are known to differ.
+    #[must_use]
+    pub fn differs(self) -> bool {
+        !matches!(self, Self::Same | Self::Unknown)
+    }
+
+    /// Whether they differ, and share a part of their history.
+    #[must_use]
+    pub fn is_fork(self) -> bool {
+        self.differs() && self != Self::Unrelated
+    }
+}
+
+impl fmt::Display for TimelineId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for TimelineId {
+    type Err = MalformedTimeline;
+
+    fn from_str(text: &str) -> Result<Self, MalformedTimeline> {
+        u64::from_str_radix(text, 16).map(Self).map_err(|_| MalformedTimeline)
+    }
+}
+
+impl fmt::Display for Timeline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.id.iter().try_for_each(|id| write!(f, "{id}"))?;
+        self.ancestors.iter().try_for_each(|Fork { parent, revision, cause }| match cause {
+            ForkCause::Forced => write!(f, ",{parent}@{revision}"),
+            ForkCause::Restored(bump) => write!(f, ",{parent}@{revision}+{bump}"),
+        })
+    }
+}
+
+impl FromStr for Timeline {
+    type Err = MalformedTimeline;
+
+    fn from_str(text: &str) -> Result<Self, MalformedTimeline> {
+        // Surplus ancestors stay in the last part, which makes it malformed.
+        let mut parts = text.splitn(1 + ANCESTORS_MAX, ',');
+        let id = parts.next().filter(|id| !id.is_empty()).map(str::parse).transpose()?;
+        let ancestors = parts.map(parse_fork).collect::<Option<_>>().ok_or(MalformedTimeline)?;
+        Ok(Self { id, ancestors })
+    }
+}
+
+fn parse_fork(text: &str) -> Option<Fork> {
+    let (parent, rest) = text.split_once('@')?;
+    let (revision, cause) = match rest.split_once('+') {
+        Some((revision, bump)) => (revision, ForkCause::Restored(bump.parse().ok()?)),
+        None => (rest, ForkCause::Forced),
+    };
+    Some(Fork { parent: parent.parse().ok()?, revision: revision.parse().ok()?, cause })
+}
+
+macro_rules! serialize_as_text {
+    ($($name:ty),*) => {$(
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+                output.collect_str(self)
+            }
+        }
+
+        impl<'a> Deserialize<'a> for $name {
+            fn deserialize<D: Deserializer<'a>>(input: D) -> Result<Self, D::Error> {
+                String::deserialize(input)?.parse().map_err(de::Error::custom)
+            }
+        }
+    )*};
+}
+
+serialize_as_text!(Timeline, TimelineId);
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use super::TimelineRelation::{Ancestor, Descendant, Diverged, Same, Unknown, Unrelated};
+    use super::*;
+
+    #[test]
+    fn timelines_are_compared_in_both_directions() {
+        for (one, other, relation) in [
+            ("a", "a", Same),
+            ("a", "b,a@5", Ancestor),
+            ("a", "c,b@9+0,a@5", Ancestor),
+            ("a", ",a@5+0", Ancestor),
+            ("b,a@5", "c,a@5", Diverged),
+            (",a@5+0", ",a@6+0", Diverged),
+            ("a", "b", Unrelated),
+            (",a@5+0", "b", Unrelated),
+            (",a@5+0", "b,a@5+0", Unknown),
+            ("", "a", Unknown),
+            ("", "", Unknown),
+        ] {
+            let [one, other] = [one, other].map(|text| text.parse::<Timeline>().unwrap());
+            let reverse = if relation == Ancestor { Descendant } else { relation };
+            assert_eq!([one.compare(&other), other.compare(&one)], [relation, reverse], "{other}");
+        }
+    }
+
+    #[test]
+    fn a_bumped_revision_is_not_counted_as_writes() {
+        let [old, new] =
+            ["b,a@2+10", "c,b@20+1000,a@2+10"].map(|it| Timeline::from_str(it).unwrap());
+        assert_eq!(old.fork_point(&new), Some(20));
+        assert_eq!([old.writes_since_fork(&new, 27), new.writes_since_fork(&old, 1023)], [7, 3]);
+    }
+
+    #[test]
+    fn a_long_lineage_keeps_its_root_and_its_text_form() {
+        let root = Timeline::default().or_id(TimelineId(0));
+        let fork = |last: Timeline, id| last.fork(7, ForkCause::Restored(id)).or_id(TimelineId(id));
+        let last = (1..100).fold(root.clone(), fork);
+        assert_eq!((last.ancestors.len(), root.compare(&last)), (ANCESTORS_MAX, Ancestor));
+        assert_eq!(last.to_string().parse().as_ref(), Ok(&last));
+        for text in ["x", "a,", "a,b", "a,b@", "a,b@1+", &(last.to_string() + ",a@1")] {
+            assert_eq!(text.parse::<Timeline>(), Err(MalformedTimeline), "{text}");
+        }
+    }
+}

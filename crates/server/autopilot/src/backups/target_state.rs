@@ -1,0 +1,67 @@
+//! What a member remembers about its target between two rounds. Times are its uptime.
+
+use std::time::Duration;
+
+use recovery::retention::VersionTimer;
+use recovery::scrub::ScrubBudget;
+
+/// The longest pause after pruning has failed. Each attempt can download the newest chain.
+const PRUNE_PAUSE_MAX: Duration = Duration::from_hours(24);
+
+/// For so long, a broken chain is reported. An alert at night is still there in the morning.
+const BROKEN_FOR: Duration = Duration::from_hours(24);
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct TargetState {
+    /// Measures the time since the newest backup appeared.
+    pub(super) timer: VersionTimer,
+    pub(super) scrub: ScrubBudget,
+    /// The backup that was the newest when the scrub found damage in its chain.
+    pub(super) damaged: Option<u64>,
+    pub(super) broken_at: Option<Duration>,
+    /// The newest backup that the member saw first.
+    pub(super) first_seen: Option<u64>,
+    prune_at: Duration,
+    prune_pause: Duration,
+}
+
+impl TargetState {
+    pub(super) fn is_broken(&self, now: Duration) -> bool {
+        self.broken_at.is_some_and(|then| now < then + BROKEN_FOR)
+    }
+
+    pub(super) fn may_prune(&self, now: Duration) -> bool {
+        now >= self.prune_at
+    }
+
+    /// Doubles the pause before the next attempt, and returns it.
+    pub(super) fn prune_failed(&mut self, now: Duration, interval: Duration) -> Duration {
+        self.prune_pause = self.prune_pause.max(interval).saturating_mul(2).min(PRUNE_PAUSE_MAX);
+        self.prune_at = now + self.prune_pause;
+        self.prune_pause
+    }
+
+    pub(super) fn prune_succeeded(&mut self) {
+        self.prune_pause = Duration::ZERO;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pruning_backs_off_to_once_a_day_until_it_succeeds() {
+        let (mut state, hour) = (TargetState::default(), Duration::from_hours(1));
+        let mut attempts = Vec::new();
+        for hours in 0..80 {
+            if state.may_prune(hours * hour) {
+                state.prune_failed(hours * hour, hour);
+                attempts.push(hours);
+            }
+        }
+        assert_eq!(attempts, [0, 2, 6, 14, 30, 54, 78]);
+        state.prune_succeeded();
+        assert_eq!(state.prune_failed(200 * hour, hour), 2 * hour);
+    }
+}

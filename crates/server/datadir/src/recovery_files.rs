@@ -1,0 +1,102 @@
+//! The small files that a start reads before it opens the engine.
+//!
+//! ```text
+//!   DIR/member/timeline.json   the timeline, the other voters, and whether the member is fenced
+//!   DIR/member/forced          a token; exists while the member starts with --force-new-cluster
+//! ```
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use recovery::fencing::TimelineRecord;
+
+use crate::Error;
+use crate::directory::{FORCE_TOKEN, TIMELINE, refused, sync_directory};
+
+/// The files of one data directory. Each write is atomic and durable.
+#[derive(Clone, Debug)]
+pub struct RecoveryFiles {
+    member: PathBuf,
+}
+
+impl RecoveryFiles {
+    /// The files in this data directory. It need not exist.
+    #[must_use]
+    pub fn at(data_dir: &Path) -> Self {
+        Self { member: data_dir.join("member") }
+    }
+
+    /// The record of the timeline, or the default if there is none.
+    ///
+    /// # Errors
+    ///
+    /// When the file cannot be read, or is damaged.
+    pub fn timeline(&self) -> Result<TimelineRecord, Error> {
+        let Some(bytes) = self.read(TIMELINE)? else { return Ok(TimelineRecord::default()) };
+        serde_json::from_slice(&bytes).map(TimelineRecord::reloaded).map_err(|error| {
+            Error::DataDir(format!(
+                "{} is damaged ({error}); remove it unless this member was fenced",
+                self.member.join(TIMELINE).display()
+            ))
+        })
+    }
+
+    /// Stores the record. That of the unknown timeline needs no file.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn set_timeline(&self, record: &TimelineRecord) -> Result<(), Error> {
+        let text = serde_json::to_string(record).expect("the record is plain data");
+        self.write(TIMELINE, (!record.timeline.is_unknown()).then_some(&text))
+    }
+
+    /// The [token](recovery::force) of the last start with `--force-new-cluster`.
+    ///
+    /// # Errors
+    ///
+    /// When the file cannot be read.
+    pub fn force_token(&self) -> Result<Option<String>, Error> {
+        Ok(self.read(FORCE_TOKEN)?.map(|bytes| bytes.escape_ascii().to_string()))
+    }
+
+    /// Stores or removes that token.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn set_force_token(&self, token: Option<&str>) -> Result<(), Error> {
+        self.write(FORCE_TOKEN, token)
+    }
+
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        let path = self.member.join(name);
+        let bytes = path.exists().then(|| fs::read(&path)).transpose();
+        bytes.map_err(|error| refused("cannot read", &path, &error))
+    }
+
+    fn write(&self, name: &str, text: Option<&str>) -> Result<(), Error> {
+        let path = self.member.join(name);
+        let changed = match text {
+            Some(text) => replace(&path, text),
+            None if path.exists() => fs::remove_file(&path),
+            None => return Ok(()),
+        };
+        let synced = changed.and_then(|()| sync_directory(&self.member));
+        synced.map_err(|error| refused("cannot write", &path, &error))
+    }
+}
+
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let temporary = path.with_added_extension("tmp");
+    let mut file = File::create(&temporary)?;
+    if rustix::process::geteuid().is_root() {
+        // The member's user must be able to read what root has written with `etcdutl`.
+        file.set_permissions(Permissions::from_mode(0o644))?;
+    }
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(temporary, path)
+}

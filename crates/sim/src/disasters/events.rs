@@ -1,0 +1,91 @@
+//! What faults and operators do to the machines.
+
+use recovery::ForkCause;
+
+use super::{DisasterRun, DiskImage, PRODUCTION};
+
+impl DisasterRun<'_> {
+    /// Causes a random event, and returns its name.
+    pub(super) fn disturb(&mut self, at: usize) -> &'static str {
+        let (host, random) = (&mut self.hosts[at], &mut self.random);
+        match random.below(13) {
+            0 | 1 => {
+                host.is_partitioned = random.permille(400);
+                if host.is_partitioned { "partitioned" } else { "connected" }
+            }
+            2 => {
+                host.clock_error = *random.pick(&[0, 0, 10_000, -10_000]);
+                "clock set"
+            }
+            3 => {
+                host.saved_disk = host.disk.clone().filter(|disk| disk.voters.contains(&at));
+                "disk saved"
+            }
+            4 if host.saved_disk.is_some() => {
+                (host.process, host.has_force_flag) = (None, false);
+                host.disk.clone_from(&host.saved_disk);
+                self.tally.note("disaster: rolled back");
+                "disk rolled back"
+            }
+            5 => {
+                (host.process, host.disk) = (None, None);
+                "disk lost"
+            }
+            6 | 7 if at >= PRODUCTION => self.clone_disk(at),
+            6 | 7 => {
+                host.has_force_flag = !host.has_force_flag;
+                (host.process, host.is_force_wanted) = (None, true);
+                if host.has_force_flag { "force flag set" } else { "force flag removed" }
+            }
+            8 if !self.backups.is_empty() => self.restore(at),
+            9 if random.permille(300) => {
+                let empty = DiskImage { voters: (0..PRODUCTION).collect(), ..DiskImage::default() };
+                self.install((0..PRODUCTION).filter(|other| *other != at), empty);
+                "the others bootstrap again"
+            }
+            10 => {
+                if let Some(disk) = &mut host.disk
+                    && disk.record.unfence().is_some()
+                {
+                    disk.must_stay_out = false;
+                }
+                "unfenced"
+            }
+            _ => {
+                host.process = None;
+                "crashed"
+            }
+        }
+    }
+
+    /// Replaces the data of these machines.
+    pub(super) fn install(&mut self, machines: impl IntoIterator<Item = usize>, disk: DiskImage) {
+        for at in machines {
+            let host = &mut self.hosts[at];
+            (host.disk, host.process, host.has_force_flag) = (Some(disk.clone()), None, false);
+        }
+    }
+
+    fn clone_disk(&mut self, at: usize) -> &'static str {
+        let original = self.hosts[self.random.below(PRODUCTION)].disk.clone();
+        let Some(disk) = original else { return "nothing to clone" };
+        self.install([at], DiskImage { force_token: None, ..disk });
+        (self.hosts[at].has_force_flag, self.hosts[at].is_force_wanted) = (true, true);
+        self.tally.note("disaster: cloned");
+        "cloned, with the force flag"
+    }
+
+    /// Restores any backup: alone, or as in etcd's runbook, which the operator may not complete.
+    fn restore(&mut self, at: usize) -> &'static str {
+        let backup = self.random.pick(&self.backups);
+        let mut disk = DiskImage { log: backup.state.clone(), ..DiskImage::default() };
+        disk.timeline = backup.provenance.timeline.fork(disk.revision(), ForkCause::Restored(0));
+        let is_alone = at >= PRODUCTION || self.random.permille(500);
+        let (voters, restored) =
+            if is_alone { (at..at + 1, at..=at) } else { (0..PRODUCTION, 0..=at) };
+        disk.voters = voters.collect();
+        self.install(restored, disk);
+        self.tally.note("disaster: restored");
+        if is_alone { "restored alone" } else { "restored with the machines before it" }
+    }
+}

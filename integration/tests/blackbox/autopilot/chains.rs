@@ -1,0 +1,199 @@
+//! Backup chains with damaged files, wrong clocks, full targets and other histories.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use integration::{Cluster, Etcdctl, Member, Server};
+use tempfile::TempDir;
+
+use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
+use crate::disk_full::Disk;
+use crate::doctor::Report;
+use crate::doctor::members::set_faults;
+use crate::stale_logs::copy;
+use crate::timelines::{force, wait_for_timeline};
+
+/// One member that saves encrypted backups every second.
+fn saving_to(target: &str, flags: &[&str]) -> (Cluster, Etcdctl) {
+    let own = ["--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
+    let cluster = Cluster::start_with(1, &[&own, flags].concat());
+    let etcdctl = cluster.own_etcdctl().patient();
+    put_and_wait_for_backup(&etcdctl, "first", target);
+    (cluster, etcdctl)
+}
+
+fn files(target: &Path, extension: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(target).expect("listed").map(|entry| entry.expect("listed").path());
+    let mut paths = Vec::from_iter(paths.filter(|it| it.extension() == Some(extension.as_ref())));
+    paths.sort();
+    paths
+}
+
+/// Makes 20 writes, and compacts only the start of the history, which makes hashes incomparable.
+fn write_and_compact(etcdctl: &Etcdctl) {
+    (0..20).for_each(|_| drop(etcdctl.run(&["put", "filler", ""])));
+    etcdctl.run(&["compaction", "--physical", "2"]);
+}
+
+/// Makes two writes and saves them. Then the member's disk returns to the time before.
+fn roll_back(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
+    let old = member.data_dir.with_extension("old");
+    member.kill();
+    copy(&member.data_dir, &old);
+    member.start();
+    (0..2).for_each(|_| drop(etcdctl.run(&["put", "filler", "lost"])));
+    save();
+    member.kill();
+    copy(&old, &member.data_dir);
+    member.start();
+}
+
+#[test]
+fn a_forced_member_starts_a_chain_and_an_emptied_one_is_refused() {
+    let mut cluster = Cluster::start(3);
+    wait_for_timeline(&mut cluster);
+    cluster.make_leader(0);
+    let [first, last] =
+        [0, 2].map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]).patient());
+    let (target, [key, _]) =
+        (cluster.path().join("backups").display().to_string(), identity_files(cluster.path()));
+    let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
+    first.run(&save);
+    last.run(&["put", "deleted", "precious"]);
+    cluster.members[2].kill();
+    first.run(&["del", "deleted"]);
+    first.run(&save);
+    cluster.members.iter_mut().for_each(Member::kill);
+
+    force(&mut cluster.members[2]);
+    write_and_compact(&last);
+    assert_eq!(last.json(&save)["kind"], "new_history");
+    let mut read = std::process::Command::new(&last.path);
+    read.args(["get", "deleted", "--snapshot", &target, "--identity-file", &key]);
+    assert!(integration::succeed(&mut read).contains("precious"));
+    fs::write(&key, b"age-encryption.org/v1\n-> scrypt \xff").unwrap();
+    assert!(String::from_utf8_lossy(&read.output().unwrap().stderr).contains("passphrase"));
+
+    cluster.members[2].kill();
+    cluster.members.iter_mut().for_each(Member::wipe);
+    cluster.start_all();
+    write_and_compact(&first);
+    (0..20).for_each(|_| drop(first.run(&["put", "more", ""])));
+    assert!(first.attempt(&save).is_err_and(|it| it.contains("has another history")));
+}
+
+#[test]
+fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
+    let mut cluster = Cluster::start(1);
+    wait_for_timeline(&mut cluster);
+    let (etcdctl, target) =
+        (cluster.own_etcdctl().patient(), cluster.path().join("backups").display().to_string());
+    let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
+    roll_back(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
+    assert!(etcdctl.attempt(&save).is_err());
+    write_and_compact(&etcdctl);
+    let output = etcdctl.run(&save);
+    assert!(output.contains("full (") && output.contains("Deleted backups: 0"), "{output}");
+}
+
+#[test]
+fn a_clock_that_is_ten_days_ahead_deletes_nothing() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let (mut cluster, etcdctl) = saving_to(target, &[]);
+    etcdctl.run(&["role", "add", "starts-a-chain"]);
+    put_and_wait_for_backup(&etcdctl, "second", target);
+    let before = files(backups.path(), "json");
+    for fault in ["FAULT_CLOCK_AHEAD_S=864000", "FAULT_CLOCK_AHEAD_S=0"] {
+        set_faults(&mut cluster, 0, &[fault]);
+        cluster.members[0].restart();
+        (0..2).for_each(|_| _ = put_and_wait_for_backup(&etcdctl, "later", target));
+    }
+    assert!(files(backups.path(), "json").starts_with(&before));
+    let file = format!("{target}/restored");
+    let error = etcdctl
+        .attempt(&["backup", "restore", target, &file, "--time=2999-01-01T00:00:00Z"])
+        .unwrap_err();
+    assert!(error.contains("out of order") && error.contains("  backup "), "{error}");
+}
+
+#[test]
+fn a_truncated_or_altered_file_causes_a_finding_and_a_full_backup() {
+    let truncate: fn(&mut Vec<u8>) = Vec::clear;
+    for (extension, damage) in
+        [("snapshot", truncate), ("snapshot", |it| it[500] ^= 1), ("json", truncate)]
+    {
+        let backups = TempDir::new().unwrap();
+        let target = &backups.path().display().to_string();
+        let (mut cluster, etcdctl) = saving_to(target, &[]);
+        put_and_wait_for_backup(&etcdctl, "second", target);
+        let file = files(backups.path(), extension).pop().unwrap();
+        let mut bytes = fs::read(&file).unwrap();
+        damage(&mut bytes);
+        fs::write(file, bytes).unwrap();
+        cluster.members[0].wait_for_log(&["saved a backup", "missing or damaged"]);
+        Report::wait_for(&etcdctl, &[], &["backup-broken"]);
+        let [key, _] = identity_files(cluster.path());
+        etcdctl.run(&["backup", "verify", target, "--identity-file", &key]);
+    }
+}
+
+#[test]
+fn expired_chains_make_room_in_a_full_target() {
+    harness::require_root();
+    let disk = Disk::of_size("8m");
+    let target = &disk.path().display().to_string();
+    let (mut cluster, etcdctl) = saving_to(target, &[]);
+    for role in ["one", "two", "three"] {
+        etcdctl.run(&["role", "add", role]);
+        put_and_wait_for_backup(&etcdctl, role, target);
+    }
+    let member = &mut cluster.members[0];
+    member.terminate();
+    fs::write(disk.path().join("filler"), vec![1; 9 << 20]).expect_err("the disk is smaller");
+    member.add_flag("--backup-keep-for=2s".into());
+    member.start();
+    member.wait_for_log(&["failed to save a backup", "space left"]);
+    member.wait_for_log(&["saved a backup"]);
+}
+
+#[test]
+fn doctor_reports_a_target_that_is_local_to_each_machine() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 2, &["--backup-interval=1s"]);
+    let targets = [(); 2].map(|()| TempDir::new().unwrap());
+    for (member, target) in cluster.members.iter_mut().zip(&targets) {
+        member.add_flag(format!("--backup-target={}", target.path().display()));
+    }
+    cluster.start_all();
+    wait_for_line(&cluster.own_etcdctl(), &["autopilot", "events"], &["was saved"]);
+    let report = Report::wait_for(&cluster.own_etcdctl(), &[], &["backup-missing"]);
+    report.check_mentions("backup-missing", "fails to read the newest one");
+}
+
+/// That release extends an encrypted chain with the changes of a rolled-back member.
+#[test]
+fn a_restore_refuses_a_chain_that_release_0_1_3_has_spliced() {
+    let mut cluster = Cluster::start_of(&Server::of_release(integration::Release::V0_1_3), 1, &[]);
+    let present = cluster.own_etcdctl().patient();
+    let former = Etcdctl { path: cluster.members[0].server().beside("etcdctl"), ..present.clone() };
+    let [target, file] =
+        ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
+    let (save, [key, _]) =
+        (["backup", "save", &target, "--encrypt-to", RECIPIENT], identity_files(cluster.path()));
+    wait_for_line(&former, &["upgrade", "status"], &["next: nothing"]);
+    former.run(&save);
+    // Both releases read each other's manifests.
+    roll_back(&mut cluster.members[0], &former, || {
+        assert_eq!(present.json(&save)["kind"], "changes")
+    });
+    write_and_compact(&former);
+    assert_eq!(former.json(&save)["kind"], "changes");
+
+    let restore =
+        ["backup", "restore", &target, &file, "--identity-file", &key, "--skip-hash-check"];
+    let error = present.attempt(&restore[..6]).unwrap_err();
+    assert!(error.contains("does not restore the state"), "{error}");
+    let verify = ["backup", "verify", &target, "--identity-file", &key];
+    present.wait_for_refusal(&verify, "differs from the cluster");
+    present.run(&restore);
+}

@@ -1,0 +1,175 @@
+//! Forced clusters, restores and drills with the autopilot.
+
+use std::fs;
+
+use harness::{READY_LINE, until};
+use integration::{Cluster, Machine, Member, Server};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::{RECIPIENT, identity_files, piloted, put_and_wait_for_backup, wait_for_roles};
+use crate::migration::put;
+use crate::remedies::check_has;
+use crate::stale_logs::copy;
+use crate::timelines::{CONFLICT, FENCED, FORCE, force};
+
+/// Three voters from `etcdd init`.
+fn three_machines(flags: &[&str]) -> [Machine; 3] {
+    let mut machines = ["a", "b", "c"].map(Machine::new);
+    let token = machines[0].init(&[&["--", "--strict-reconfig-check=false"], flags].concat());
+    machines[1..].iter_mut().for_each(|machine| _ = machine.spawn(&["join", &token]));
+    wait_for_roles(&machines[0].etcdctl(), "a b c", "");
+    until("the keys", || machines.iter().all(|machine| machine.file("peer-ca.key").exists()));
+    machines
+}
+
+/// A member that restores if it has no data. It is not started.
+fn restorer(flags: &[&str]) -> Cluster {
+    let flags = [&["--autopilot", "--autopilot-restore"], flags].concat();
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &flags);
+    let member = &mut cluster.members[0];
+    member.add_flag(format!("--autopilot-founders={}", member.peer_url));
+    cluster
+}
+
+#[test]
+fn a_majority_keeps_its_data_and_keys_when_a_partitioned_machine_is_forced() {
+    let [mut a, b, c] = three_machines(&[]);
+    a.process = None;
+    super::wait_for_line(&b.etcdctl(), &["put", "original", "precious"], &["OK"]);
+    let signal = |signal| [&b, &c].map(|it| it.process.as_ref().expect("it runs").signal(signal));
+    signal(Signal::STOP);
+    a.spawn(&["join", "--", FORCE]).wait_for(READY_LINE);
+    signal(Signal::CONT);
+    a.wait_for(CONFLICT);
+    for machine in [&b, &c] {
+        machine.wait_for(CONFLICT);
+        super::wait_for_line(&machine.etcdctl(), &["get", "original"], &["precious"]);
+        assert!(machine.file("ca.key").exists() && !machine.file("data/member.replaced").exists());
+    }
+}
+
+#[test]
+fn empty_members_with_the_force_flag_wait_for_the_one_with_data() {
+    let mut cluster = piloted(3, &["--strict-reconfig-check=false"]);
+    cluster.start_all();
+    wait_for_roles(&cluster.own_etcdctl(), "m0 m1 m2", "");
+    put(&cluster.members[2], "kept");
+    cluster.members.iter_mut().for_each(Member::kill);
+    for member in &mut cluster.members[..2] {
+        member.wipe();
+        member.add_flag(FORCE.into());
+        member.spawn();
+        member.wait_for_log(&["not serving clients yet"]);
+    }
+    force(&mut cluster.members[2]);
+    wait_for_roles(&cluster.own_etcdctl(), "m0 m1 m2", "");
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.start_all();
+    wait_for_roles(&cluster.own_etcdctl(), "m0 m1 m2", "");
+    check_has(&cluster.members[0], "kept");
+}
+
+#[test]
+fn old_machines_stay_out_while_the_machine_with_an_earlier_revision_restarts() {
+    let backups = TempDir::new().unwrap();
+    let (target, [key, _]) =
+        (&backups.path().display().to_string(), identity_files(backups.path()));
+    let [mut a, mut b, mut c] = three_machines(&[
+        "--backup-target",
+        target,
+        "--backup-interval=1s",
+        "--backup-encrypt-to",
+        RECIPIENT,
+    ]);
+    let revision = put_and_wait_for_backup(&a.etcdctl(), "kept", target).to_string();
+    put_and_wait_for_backup(&a.etcdctl(), "mistake", target);
+    (a.process, b.process, c.process) = (None, None, None);
+
+    let log = a.folder.path().join("log");
+    copy(&a.file("data/member/wal"), &log);
+    fs::remove_dir_all(a.file("data")).unwrap();
+    let log_flag = format!("--wal-dir={}", log.display());
+    let restore =
+        ["init", "--restore", target, "--identity-file", &key, "--rev", &revision, "--", &log_flag];
+    a.spawn(&restore).wait_for("log has the data of a member");
+    fs::remove_dir_all(&log).and_then(|()| fs::create_dir_all(log.join("lost+found"))).unwrap();
+    a.init(&restore[1..]);
+    assert_eq!(a.etcdctl().run(&["get", "", "--prefix", "--keys-only"]).trim(), "kept");
+    put_and_wait_for_backup(&a.etcdctl(), "later", target);
+    for _ in ["while a runs", "while it is down"] {
+        b.spawn(&["join"]).wait_for(FENCED);
+        c.spawn(&["join"]).wait_for(FENCED);
+        a.process = None;
+    }
+}
+
+#[test]
+fn a_drill_and_a_forced_clone_only_read_the_target() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let flags = ["--backup-target", target, "--backup-interval=1s"];
+    let mut production = Cluster::start_with(1, &flags);
+    let etcdctl = production.own_etcdctl().patient();
+    put_and_wait_for_backup(&etcdctl, "saved", target);
+    production.members[0].kill();
+    let listed = etcdctl.run(&["backup", "list", target]);
+
+    let clone = Cluster::prepare(Server::under_test(), 1, &[&flags[..], &[FORCE]].concat());
+    copy(&production.members[0].data_dir, &clone.members[0].data_dir);
+    let mut copies = [clone, restorer(&flags)];
+    for member in copies.iter_mut().flat_map(|cluster| &mut cluster.members) {
+        member.start();
+        check_has(member, "saved");
+        member.wait_for_log(&["failed to save a backup", "may be a copy"]);
+    }
+    assert_eq!(etcdctl.run(&["backup", "list", target]), listed);
+    production.members[0].start();
+    put_and_wait_for_backup(&etcdctl, "later", target);
+}
+
+#[test]
+fn the_autopilot_restores_a_number_a_revision_or_a_time_from_another_source() {
+    let production = Cluster::start(1);
+    let (etcdctl, source) = (
+        production.own_etcdctl().patient(),
+        production.path().join("backups").display().to_string(),
+    );
+    let saved = ["1", "2", "3", "4"].map(|value| {
+        etcdctl.run(&["put", "key", value]);
+        etcdctl.json(&["backup", "save", &source])
+    });
+    let time = format!("time={}", saved[2]["time"].as_str().expect("it is text"));
+    for (point, expected) in [("number=1", "1"), ("rev=3", "2"), (&time, "3")] {
+        let point = format!("--autopilot-restore-{point}");
+        let mut restored = restorer(&["--autopilot-restore-from", &source, &point]);
+        restored.start_all();
+        assert_eq!(
+            restored.own_etcdctl().run(&["get", "key", "--print-value-only"]).trim(),
+            expected
+        );
+    }
+    assert_eq!(fs::read_dir(&source).unwrap().count(), 8);
+    let mut missing =
+        restorer(&["--autopilot-restore-from", &source, "--autopilot-restore-number=9"]);
+    missing.members[0].fail_to_start(&["has no backup 9"]);
+}
+
+#[test]
+fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let mut cluster = restorer(&["--backup-target", target, "--backup-interval=1s"]);
+    cluster.start_all();
+    let (etcdctl, member) = (cluster.own_etcdctl().patient(), &mut cluster.members[0]);
+    let revision = put_and_wait_for_backup(&etcdctl, "first", target);
+    let number = etcdctl.run(&["backup", "list", target]).lines().count();
+    member.add_flag(format!("--autopilot-restore-number={number}"));
+    member.kill();
+    member.wipe();
+    member.start();
+    assert!(put_and_wait_for_backup(&etcdctl, "second", target) > revision);
+    member.kill();
+    member.wipe();
+    member.fail_to_start(&["was restored before"]);
+}

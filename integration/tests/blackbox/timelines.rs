@@ -1,0 +1,139 @@
+//! Restored, forced and emptied members next to the cluster that they come from.
+
+use std::process::Command;
+
+use integration::{Cluster, Joining, Member, PATIENCE, Server, eventually, succeed};
+
+use crate::doctor::Report;
+use crate::migration::put;
+use crate::remedies::check_has;
+
+pub(crate) const FORCE: &str = "--force-new-cluster";
+pub(crate) const CONFLICT: &str = "a peer is on another timeline";
+pub(crate) const FENCED: &str = "this member is fenced";
+
+/// Waits until all members have recorded their timeline.
+pub(crate) fn wait_for_timeline(cluster: &mut Cluster) {
+    for member in &mut cluster.members {
+        member.wait_for_log(&["updated command level"]);
+        let record = member.data_dir.join("member/timeline.json");
+        eventually(PATIENCE, "the record", || record.metadata());
+    }
+}
+
+/// Three members with the key `shared`.
+fn start(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::start_with(3, flags);
+    wait_for_timeline(&mut cluster);
+    put(&cluster.members[0], "shared");
+    cluster.check_same_data();
+    cluster
+}
+
+pub(crate) fn force(member: &mut Member) {
+    member.kill();
+    member.add_flag(FORCE.into());
+    member.start();
+}
+
+#[test]
+fn a_majority_keeps_serving_next_to_a_forced_member_and_both_report_it() {
+    let mut cluster = start(&[]);
+    cluster.make_leader(1);
+    force(&mut cluster.members[0]);
+    put(&cluster.members[0], "forced");
+    cluster.members.iter_mut().for_each(|member| drop(member.wait_for_log(&[CONFLICT])));
+    (0..3).for_each(|_| put(&cluster.members[2], "original"));
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..2]);
+    let report = Report::wait_for(&etcdctl, &[], &["split-brain"]);
+    report.check_mentions("split-brain", "has 3 writes since the fork at revision 2");
+    report.check_mentions("split-brain", "has 1 write since");
+
+    cluster.members[0].kill();
+    Report::wait_for(&etcdctl, &[], &["!split-brain"]);
+}
+
+#[test]
+fn former_members_stay_out_across_restarts_until_they_are_unfenced() {
+    let mut cluster = start(&[]);
+    cluster.members[2].kill();
+    force(&mut cluster.members[0]);
+    cluster.members[1].wait_for_log(&[FENCED]);
+    assert!(!cluster.members[1].wait_for_end().success());
+    cluster.members[2].fail_to_start(&[FENCED]);
+
+    cluster.members[0].kill();
+    for member in &mut cluster.members[1..] {
+        member.fail_to_start(&[FENCED, "etcdutl unfence"]);
+        let mut unfence = Command::new(Server::under_test().beside("etcdutl"));
+        succeed(unfence.args(["unfence", "--data-dir"]).arg(&member.data_dir));
+        assert!(!unfence.output().expect("it runs").status.success());
+    }
+    cluster.start_these(&[1, 2]);
+    check_has(&cluster.members[1], "shared");
+}
+
+#[test]
+fn members_that_are_restored_separately_form_one_cluster_without_the_old_member() {
+    let mut cluster = start(&[]);
+    let (file, listing) = (cluster.path().join("snapshot"), cluster.listing());
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
+    cluster.members.iter_mut().for_each(Member::kill);
+    let restore = |member: &mut Member| {
+        member.wipe();
+        succeed(&mut member.restore_command(
+            &Server::under_test().beside("etcdutl"),
+            &file,
+            &listing,
+        ));
+    };
+    cluster.members[..2].iter_mut().for_each(restore);
+    cluster.start_these(&[0, 1]);
+    cluster.members[2].fail_to_start(&[FENCED]);
+    restore(&mut cluster.members[2]);
+    cluster.members[2].start();
+    put(&cluster.members[2], "restored");
+    cluster.check_same_data();
+}
+
+#[test]
+fn an_emptied_majority_neither_overwrites_nor_repairs_the_member_with_the_data() {
+    let mut cluster = start(&[
+        "--auto-repair",
+        "--corrupt-check-time=200ms",
+        "--feature-gates=InitialCorruptCheck=true",
+    ]);
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members[1..].iter_mut().for_each(Member::wipe);
+    cluster.start_these(&[1, 2]);
+    (0..20).for_each(|_| put(&cluster.members[1], "of the new cluster"));
+    cluster.members[0].spawn();
+    cluster.members.iter_mut().for_each(|member| drop(member.wait_for_log(&[CONFLICT])));
+    put(&cluster.members[1], "of the new cluster");
+
+    cluster.members.iter_mut().for_each(Member::kill);
+    force(&mut cluster.members[0]);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    assert_eq!(etcdctl.run(&["get", "", "--prefix", "--keys-only"]).trim(), "shared");
+}
+
+#[test]
+fn a_leftover_force_flag_acts_again_only_with_its_override() {
+    let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
+    force(&mut cluster.members[0]);
+    cluster.grow(Joining::AsVoter);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]).patient();
+    let members = || etcdctl.run(&["member", "list"]).lines().count();
+    let member = &mut cluster.members[0];
+    member.restart();
+    let warning = member.wait_for_log(&["ignoring --force-new-cluster"]);
+    assert_eq!(members(), 2);
+
+    let flag = warning.split('"').find(|word| word.starts_with("--force-new-cluster-again="));
+    member.add_flag(flag.expect("the warning names the override").into());
+    member.restart();
+    assert_eq!(members(), 1);
+    member.restart();
+    member.wait_for_log(&["ignoring --force-new-cluster"]);
+}
