@@ -1,22 +1,26 @@
 //! Restored, forced and emptied members next to the cluster that they come from.
 
+use std::fs;
 use std::process::Command;
 
+use harness::until;
 use integration::{Cluster, Joining, Member, PATIENCE, Server, eventually, succeed};
 
 use crate::doctor::Report;
 use crate::migration::put;
 use crate::remedies::check_has;
+use crate::stale_logs::copy;
 
 pub(crate) const FORCE: &str = "--force-new-cluster";
 pub(crate) const CONFLICT: &str = "a peer is on another timeline";
 pub(crate) const FENCED: &str = "this member is fenced";
+const RECORD: &str = "member/timeline.json";
 
 /// Waits until all members have recorded their timeline.
 pub(crate) fn wait_for_timeline(cluster: &mut Cluster) {
     for member in &mut cluster.members {
         member.wait_for_log(&["updated command level"]);
-        let record = member.data_dir.join("member/timeline.json");
+        let record = member.data_dir.join(RECORD);
         eventually(PATIENCE, "the record", || record.metadata());
     }
 }
@@ -116,6 +120,34 @@ fn an_emptied_majority_neither_overwrites_nor_repairs_the_member_with_the_data()
     force(&mut cluster.members[0]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     assert_eq!(etcdctl.run(&["get", "", "--prefix", "--keys-only"]).trim(), "shared");
+}
+
+#[test]
+fn a_lost_engine_is_not_repaired_from_another_timeline() {
+    let mut cluster = start(&["--auto-repair"]);
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members[1..].iter_mut().for_each(Member::wipe);
+    cluster.start_these(&[1, 2]);
+    for member in &cluster.members[1..] {
+        eventually(PATIENCE, "the record", || member.data_dir.join(RECORD).metadata());
+    }
+    let member = &mut cluster.members[0];
+    fs::remove_dir_all(member.data_dir.join("member/lsm")).unwrap();
+    member.fail_to_start(&["the other voters are on another timeline"]);
+}
+
+#[test]
+fn the_copy_of_a_forced_member_is_not_taken_for_that_member() {
+    let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
+    wait_for_timeline(&mut cluster);
+    force(&mut cluster.members[0]);
+    cluster.grow(Joining::AsVoter);
+    let (record, url) = (cluster.members[0].data_dir.join(RECORD), &cluster.members[1].peer_url);
+    until("the voter is recorded", || fs::read_to_string(&record).unwrap().contains(url));
+    cluster.members[0].kill();
+    let mut clone = Cluster::prepare(Server::under_test(), 1, &[FORCE]);
+    copy(&cluster.members[0].data_dir, &clone.members[0].data_dir);
+    clone.members[0].fail_to_start(&["if this is a copy, add --force-new-cluster-again="]);
 }
 
 #[test]

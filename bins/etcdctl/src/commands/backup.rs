@@ -75,7 +75,15 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
         Recipients::parse(flags.strings("encrypt-to")).map_err(Failure::arguments)?,
     );
     let (client, mut progress) = (call.client()?, Progress::new());
-    let saved = run(call, backup::save(&client, &store, options, move |at| progress.show(at)))?;
+    let saving = backup::save(&client, &store, options, move |at| progress.show(at));
+    let saved = run(call, async { Ok(saving.await) })?;
+    if let Err(error) = &saved
+        && let Some(retention) = retention.filter(|_| error.is_out_of_space())
+    {
+        eprintln!("Warning: deleting expired backups to make room for the next attempt");
+        apply_retention(call, &store, Retention { allow_new_cluster: false, ..retention })?;
+    }
+    let saved = saved?;
     show(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
     if let Some(why) = saved.uncompared {
         eprintln!("Warning: it is unknown whether this backup continues the earlier ones: {why}");

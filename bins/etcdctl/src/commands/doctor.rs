@@ -98,9 +98,9 @@ fn backups(call: &Call) -> Result<Backups, Failure> {
     let target = call.flags.string("backup");
     let store = store(call, target.as_bytes())?;
     Ok(match call.wait(backup::newest_complete(&store))? {
-        Ok(newest) => {
-            Backups::new(target.to_owned(), Ok(newest.time.into())).of_cluster(newest.cluster_id())
-        }
+        Ok(newest) => Backups::new(target.to_owned(), Ok(newest.time.into()))
+            .of_cluster(newest.cluster_id())
+            .of_timeline(newest.timeline()),
         Err(error) => Backups::new(target.to_owned(), Err(error.to_string())),
     })
 }

@@ -9,6 +9,13 @@ use std::path::Path;
 pub struct Error(pub(crate) String);
 
 impl Error {
+    /// Whether a file system was full, or its quota was used up.
+    #[must_use]
+    pub fn is_out_of_space(&self) -> bool {
+        let message = self.0.to_lowercase();
+        ["no space left on device", "quota exceeded"].iter().any(|text| message.contains(text))
+    }
+
     /// Converts the error of an attempt to `verb` a file.
     pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |cause| Self(format!("could not {verb} {path:?} ({})", go::system_words(&cause)))

@@ -191,7 +191,9 @@ impl Predecessor<'_> {
             }
             Succession::Refuse(_) if options.allow_new_cluster => (BackupKind::NewHistory, None),
             Succession::Refuse(why) => {
-                self.hold_after_rollback().await?;
+                if why == BackupRefusal::OtherHistory {
+                    self.hold_after_rollback().await?;
+                }
                 return Err(self.refusal(why));
             }
         };

@@ -87,7 +87,7 @@ pub enum BackupRefusal {
     /// The cluster is a fork at other addresses.
     #[error("the backup lists none of its addresses, so it may be a copy")]
     Elsewhere,
-    /// The cluster is a fork, and the original may be alive.
+    /// The cluster may be a copy, and the original may be alive.
     #[error("the original cluster may still be saving there")]
     Contested,
 }
@@ -104,6 +104,10 @@ impl BackupAttempt<'_> {
         }
         match (self.relation(), data) {
             (relation, _) if relation.is_fork() => self.decide_fork(relation),
+            // A copy keeps its timeline unless it is forced, and an older cluster has none.
+            _ if self.is_contested && !newest.peer_urls.is_empty() && !self.is_in_place() => {
+                Succession::Refuse(BackupRefusal::Contested)
+            }
             (TimelineRelation::Unrelated, Continuity::Continues) if !is_same_run => {
                 Succession::Unproven
             }
@@ -130,9 +134,13 @@ impl BackupAttempt<'_> {
         }
     }
 
+    fn is_in_place(&self) -> bool {
+        self.cluster.peer_urls.iter().any(|url| self.newest.peer_urls.contains(url))
+    }
+
     fn decide_fork(&self, relation: TimelineRelation) -> Succession {
         let Self { cluster, newest, .. } = self;
-        let is_in_place = cluster.peer_urls.iter().any(|url| newest.peer_urls.contains(url));
+        let is_in_place = self.is_in_place();
         let was_displaced = cluster.timeline.id.is_some_and(|id| newest.displaced.contains(&id));
         if self.is_reserved || was_displaced && is_in_place {
             return Succession::Takeover(Vec::new());
@@ -184,6 +192,17 @@ mod tests {
             (at("here", "b,a@5"), at("here", "a"), Takeover(vec![TimelineId(0xa)])),
         ] {
             assert_eq!(attempt(&cluster, &newest).decide(Continuity::Unknown), expected);
+        }
+    }
+
+    #[test]
+    fn a_cluster_at_other_addresses_waits_until_the_original_has_stopped_saving() {
+        for timeline in ["", "a"] {
+            let (moved, original) = (at("there", timeline), at("here", timeline));
+            let late = attempt(&moved, &original);
+            let early = BackupAttempt { is_contested: true, ..late };
+            assert_eq!(early.decide(Continuity::Continues), Refuse(Contested));
+            assert_eq!(late.decide(Continuity::Continues), Continue);
         }
     }
 

@@ -166,6 +166,14 @@ impl Published {
         &self.timeline
     }
 
+    /// The timeline to which a member restricts its peers. A member that replays the entries from
+    /// before it was added has none, because the cluster may have dropped that timeline since.
+    #[must_use]
+    pub fn enforced_timeline(&self, node: NodeId) -> Option<&Arc<Timeline>> {
+        let is_binding = self.level >= Level::TIMELINES || self.members.current.contains_key(&node);
+        is_binding.then_some(&self.timeline)
+    }
+
     /// The quotas of prefixes with their usage, and the limits of users. This does not read the
     /// engine.
     #[must_use]

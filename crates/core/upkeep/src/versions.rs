@@ -202,9 +202,12 @@ impl Agreement {
                     let level = if is_asked { level(&levels, id)? } else { facts.state.level };
                     Some(Common { version: version(versions, id)?, level })
                 };
+                let has_older = levels
+                    .keys()
+                    .any(|id| level(&levels, *id).is_some_and(|it| it < Level::TIMELINES));
                 // A member that was added during this round has not answered.
                 match facts.state.agreed(&facts.members().map(supported).collect::<Vec<_>>()) {
-                    Some(common) => self.propose(io, facts, common),
+                    Some(common) => self.propose(io, facts, common, has_older),
                     None => AgreementPhase::Pausing(io.now + self.pause),
                 }
             }
@@ -231,8 +234,15 @@ impl Agreement {
         Some(())
     }
 
-    /// Proposes a version and a level, with etcd's log lines.
-    fn propose(&self, io: &mut Io, facts: &Facts, common: Common) -> AgreementPhase {
+    /// Proposes a version and a level, with etcd's log lines. `has_older` says that a member would
+    /// ignore a timeline, and might propose another one after its upgrade.
+    fn propose(
+        &self,
+        io: &mut Io,
+        facts: &Facts,
+        common: Common,
+        has_older: bool,
+    ) -> AgreementPhase {
         let (former, to) = (facts.state.cluster_version, short_version(common.version));
         let new = Some(common.version).filter(|version| Some(*version) != former);
         match former.map(short_version) {
@@ -245,7 +255,11 @@ impl Agreement {
             Some(_) => {}
         }
         let id = self.timeline.unwrap_or_else(|| TimelineId(io.draw_id()));
-        let command = version_command(&facts.state, common, id);
+        let command = if has_older {
+            common.command_at(facts.state.level)
+        } else {
+            version_command(&facts.state, common, id)
+        };
         AgreementPhase::Proposing(io.propose(command, Some(self.term)), new)
     }
 }

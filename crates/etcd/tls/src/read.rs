@@ -25,7 +25,8 @@ pub(crate) fn identity(
     pair: &Pair,
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, Error> {
-    with_key(certificates(&pair.certificate)?, pair, provider)
+    let text = bytes(&pair.certificate)?;
+    with_key(certificates_in(&pair.certificate, &text)?, text, pair, provider)
 }
 
 /// The same, for a certificate that must not have a common name. The error has etcd's text.
@@ -34,24 +35,28 @@ pub(crate) fn anonymous_identity(
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, Error> {
     // The file is read once, so the certificate that is checked is the one that is presented.
-    let certificates = certificates(&pair.certificate)?;
+    let text = bytes(&pair.certificate)?;
+    let certificates = certificates_in(&pair.certificate, &text)?;
     let names = Names::of(&certificates[0]).map_err(|why| Error::content(&pair.certificate, why));
     let (name, file) = (names?.common_name, pair.certificate.display());
     if !name.is_empty() {
         return Err(Error::Tls(format!("cert has non empty Common Name ({name}): {file}")));
     }
-    with_key(certificates, pair, provider)
+    with_key(certificates, text, pair, provider)
 }
 
-/// Adds the key of a pair to its certificates.
+/// Adds the key of a pair to its certificates, which were parsed from `text`.
 fn with_key(
     certificates: Vec<CertificateDer<'static>>,
+    text: Vec<u8>,
     pair: &Pair,
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, Error> {
     let wrong = |why| Error::content(&pair.certificate, why);
     let own = Certificate::read(&certificates[0]).map_err(wrong)?;
-    let key = private_key(&pair.key, provider)?;
+    // A file with both is read once, because a renewal can replace it at any time.
+    let text = if pair.key == pair.certificate { text } else { bytes(&pair.key)? };
+    let key = private_key(&pair.key, &text, provider)?;
     // `rustls` has the same check, but it cannot read certificates of version 1.
     if key.public_key().is_some_and(|key| key.as_ref() != own.key_der()) {
         return Err(wrong("tls: private key does not match public key".to_owned()));
@@ -60,9 +65,12 @@ fn with_key(
 }
 
 /// The first key in the file.
-fn private_key(file: &Path, provider: &CryptoProvider) -> Result<Arc<dyn SigningKey>, Error> {
-    let text = bytes(file)?;
-    let unreadable = |why: String| match ENCRYPTED.iter().any(|mark| contains(&text, mark)) {
+fn private_key(
+    file: &Path,
+    text: &[u8],
+    provider: &CryptoProvider,
+) -> Result<Arc<dyn SigningKey>, Error> {
+    let unreadable = |why: String| match ENCRYPTED.iter().any(|mark| contains(text, mark)) {
         true => Error::content(
             file,
             "tls: failed to parse private key: it is encrypted; remove its passphrase, for example \
@@ -70,7 +78,7 @@ fn private_key(file: &Path, provider: &CryptoProvider) -> Result<Arc<dyn Signing
         ),
         false => Error::content(file, why),
     };
-    let key = PrivateKeyDer::from_pem_slice(&text)
+    let key = PrivateKeyDer::from_pem_slice(text)
         .map_err(|error| unreadable(format!("failed to find a private key: {error}")))?;
     // The label of the PEM block may name another encoding. Like Go, this function tries them all.
     let der = key.secret_der();
@@ -157,8 +165,11 @@ fn is_of_version_1(list: &[u8]) -> bool {
 }
 
 pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let bytes = bytes(file)?;
-    let certificates = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
+    certificates_in(file, &bytes(file)?)
+}
+
+fn certificates_in(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let certificates = CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>();
     let certificates = certificates.map_err(|error| Error::pem(file, "certificates", &error))?;
     if certificates.is_empty() {
         return Err(Error::content(file, "failed to find certificates: there are none in PEM"));

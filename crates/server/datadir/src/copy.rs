@@ -47,6 +47,10 @@ impl StateCopy {
     pub fn of_snapshot(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
         // Opening a named pipe would block. `Database::open` refuses it.
         let _lock = file.is_file().then(|| lock_shared(file)).transpose()?;
+        Self::load(parts, file, scratch)
+    }
+
+    fn load(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
         let database = Database::open(file)?;
         if !check_digest(file)? {
             check_length(file)?;
@@ -67,7 +71,8 @@ impl StateCopy {
     }
 
     /// Whether a member that is restored from a snapshot file has this `HashKV` at its newest
-    /// revision. The file is loaded into `scratch` only if reading it gives another hash.
+    /// revision. The file is loaded into `scratch` only if reading it gives another hash. The
+    /// caller may hold a lock on it.
     ///
     /// # Errors
     ///
@@ -77,7 +82,7 @@ impl StateCopy {
             return Ok(true);
         }
         // Releases up to 0.1.2 have recorded hashes by other rules.
-        let mut machine = Self::of_snapshot(parts, file, scratch)?.machine;
+        let mut machine = Self::load(parts, file, scratch)?.machine;
         machine::compact(&mut machine)?;
         let state = machine.published();
         let hashes = [hash_kv(state, Revision(0))?, former_hash_kv(state, Revision(0))?];

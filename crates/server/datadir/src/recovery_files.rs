@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   DIR/member/timeline.json   the timeline, the other voters, and whether the member is fenced
-//!   DIR/member/forced          a token; exists while the member starts with --force-new-cluster
+//!   DIR/member/forced          a token and the peer URLs, while --force-new-cluster is set
 //! ```
 
 use std::fs::{self, File, Permissions};
@@ -59,7 +59,7 @@ impl RecoveryFiles {
     ///
     /// When the file cannot be read.
     pub fn force_token(&self) -> Result<Option<String>, Error> {
-        Ok(self.read(FORCE_TOKEN)?.map(|bytes| bytes.escape_ascii().to_string()))
+        Ok(self.read(FORCE_TOKEN)?.map(|bytes| String::from_utf8(bytes).unwrap_or_default()))
     }
 
     /// Stores or removes that token.

@@ -171,7 +171,9 @@ fn launch(
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
     let node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
     let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
-    node.handle(clock.now(), Event::Timeline(Arc::clone(published.timeline())));
+    if let Some(timeline) = published.enforced_timeline(identity.node) {
+        node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));
+    }
     if let Some(position) = published.floor() {
         node.handle(clock.now(), Event::Floor { position });
     }

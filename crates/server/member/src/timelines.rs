@@ -43,6 +43,20 @@ pub(crate) async fn check_start(plan: &Arc<Plan>) -> Result<(), Error> {
     record.fence().map_or(Ok(()), |fence| Err(Error::DataDir(explain(plan, fence))))
 }
 
+/// Refuses a repair at once if no voter could send a copy, because all are on other timelines.
+pub(crate) async fn check_repair(plan: &Plan, record: &TimelineRecord) -> Result<(), Error> {
+    let conflicts = find_conflicts(plan, record, record.voters.clone()).await;
+    if conflicts.is_empty() || conflicts.len() < record.voters.len() {
+        return Ok(());
+    }
+    Err(Error::DataDir(format!(
+        "cannot repair {}: the other voters are on another timeline; to join them, move this data \
+         directory away, and add the member again; {}",
+        plan.data.engine.display(),
+        plan.salvage_hint()
+    )))
+}
+
 /// Keeps the record current and reports conflicts, until the member is fenced.
 pub(crate) async fn monitor(
     plan: Arc<Plan>,

@@ -67,6 +67,8 @@ fn a_forced_member_starts_a_chain_and_an_emptied_one_is_refused() {
 
     force(&mut cluster.members[2]);
     write_and_compact(&last);
+    let report = Report::wait_for(&last, &["--backup", &target], &["backup-missing"]);
+    report.check_mentions("backup-missing", "another timeline");
     assert_eq!(last.json(&save)["kind"], "new_history");
     let mut read = std::process::Command::new(&last.path);
     read.args(["get", "deleted", "--snapshot", &target, "--identity-file", &key]);
@@ -155,6 +157,18 @@ fn expired_chains_make_room_in_a_full_target() {
     member.start();
     member.wait_for_log(&["failed to save a backup", "space left"]);
     member.wait_for_log(&["saved a backup"]);
+}
+
+#[test]
+fn etcdctl_prunes_a_full_target_so_that_its_next_save_succeeds() {
+    harness::require_root();
+    let (disk, cluster) = (Disk::of_size("8m"), Cluster::start(1));
+    let (etcdctl, target) = (cluster.own_etcdctl().patient(), disk.path().display().to_string());
+    let save = ["backup", "save", &target, "--full", "--keep-for=1ms"];
+    (0..3).for_each(|_| drop(etcdctl.run(&save[..4])));
+    fs::write(disk.path().join("filler"), vec![1; 9 << 20]).expect_err("the disk is smaller");
+    assert!(etcdctl.attempt(&save).is_err_and(|it| it.contains("space left")));
+    etcdctl.run(&save);
 }
 
 #[test]

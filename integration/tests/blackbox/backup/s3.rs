@@ -178,6 +178,19 @@ fn a_server_that_rejects_conditions_gets_backups_and_no_orphans() {
 }
 
 #[test]
+fn credentials_that_may_not_delete_fail_before_the_chain_is_downloaded() {
+    let mut site = Site::start();
+    let mut server = serve(&mut site);
+    site.save("first");
+    site.backup("save --full");
+    order(&mut server, "AccessDenied DELETE");
+    order(&mut server, "AccessDenied GET .*snapshot");
+    site.refuses("prune --keep=1", "could not delete");
+    site.refuses("prune --keep=1", "nothing is deleted");
+    assert_eq!(site.names(LOCATION).len(), 4);
+}
+
+#[test]
 fn temporary_errors_are_repeated() {
     let mut site = Site::start();
     let mut server = serve(&mut site);

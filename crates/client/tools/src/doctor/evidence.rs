@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::autopilotpb::TimelineStatus;
+use recovery::Timeline;
 
 use super::survey::{Member, MemberId, Survey};
 
@@ -30,6 +31,8 @@ pub(super) struct Evidence {
     pub(super) prefixes: Result<Vec<PrefixSize>, String>,
     /// The bytes of all current keys and values, without their history.
     pub(super) live_bytes: Option<u64>,
+    /// The cluster's timeline. It is only read to be compared with that of a backup.
+    pub(super) timeline: Result<Timeline, String>,
     /// The timelines that each member with a conflict knows, beginning with its own.
     pub(super) timelines: BTreeMap<MemberId, Result<Vec<TimelineStatus>, String>>,
     /// The requests a second of each client, the busiest first. An empty name stands for the rest.

@@ -8,6 +8,7 @@ use futures_util::future::{join, join_all, join4, join5};
 use go::format_size;
 use hyper::Uri;
 use proto::autopilotpb::TimelineStatus;
+use recovery::Timeline;
 use serde_json::Value;
 use tls::Expiry;
 use tokio::time::{Instant, sleep, timeout};
@@ -90,6 +91,7 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         (flags, certificates),
     ) = Box::pin(join4(later, clients, calls, pages)).await;
     let evidence = Evidence {
+        timeline: timeline(&now, &voter, options).await,
         timelines: timelines(&now).await,
         before,
         now,
@@ -225,6 +227,21 @@ async fn waiting(survey: &Survey) -> Result<Vec<String>, String> {
     };
     let status = client.upgrade_status().await.map_err(|error| in_words(&error))?;
     Ok(if status.obstacles.is_empty() { status.waiting } else { Vec::new() })
+}
+
+async fn timeline(
+    survey: &Survey,
+    client: &Client,
+    options: &DoctorOptions,
+) -> Result<Timeline, String> {
+    if options.backups.as_ref().is_none_or(|backups| backups.timeline.is_unknown()) {
+        return Ok(Timeline::default());
+    }
+    if !survey.quorum.exists {
+        return Err("there is no quorum".to_owned());
+    }
+    let facts = client.backup_facts(Default::default()).await.map_err(|error| in_words(&error))?;
+    facts.timeline.parse::<Timeline>().map_err(|error| error.to_string())
 }
 
 async fn timelines(survey: &Survey) -> BTreeMap<MemberId, Result<Vec<TimelineStatus>, String>> {

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use go::{parse_period, parse_size};
+use recovery::Timeline;
 
 /// How a cluster is examined.
 #[derive(Clone, Debug)]
@@ -35,12 +36,19 @@ pub struct Backups {
     pub(super) target: String,
     pub(super) newest: Result<SystemTime, String>,
     pub(super) cluster_id: Option<String>,
+    pub(super) timeline: Timeline,
 }
 
 impl Backups {
     /// A target with the time of its newest backup, or with the reason why it has none.
     pub fn new(target: String, newest: Result<SystemTime, String>) -> Self {
-        Self { target, newest, cluster_id: None }
+        Self { target, newest, cluster_id: None, timeline: Timeline::default() }
+    }
+
+    /// Names the timeline of the newest backup.
+    #[must_use]
+    pub fn of_timeline(self, timeline: &Timeline) -> Self {
+        Self { timeline: timeline.clone(), ..self }
     }
 
     /// Names the cluster of the newest backup by its ID, in hexadecimal.

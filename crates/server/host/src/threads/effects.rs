@@ -362,8 +362,11 @@ impl Effects {
         }
         log_lines::cluster_changes(&self.latest, published);
         self.lease_memory.set(published.leases);
-        if !self.latest.peek(|former| Arc::ptr_eq(former.timeline(), published.timeline())) {
-            self.queues.post(Event::Timeline(Arc::clone(published.timeline())));
+        let node = self.latest.identity.node;
+        if let Some(timeline) = published.enforced_timeline(node)
+            && self.latest.peek(|former| former.enforced_timeline(node) != Some(timeline))
+        {
+            self.queues.post(Event::Timeline(Arc::clone(timeline)));
         }
         self.latest.publish(Arc::clone(published));
         self.peers.update(published);

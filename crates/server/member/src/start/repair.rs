@@ -12,6 +12,7 @@ use tracing::info;
 use crate::ask::{self, Expected};
 use crate::plan::{Plan, blocking};
 use crate::serving::{among_peers, serve_peers};
+use crate::timelines;
 
 /// What to do with a damaged member of an open cluster.
 const OPEN_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
@@ -49,8 +50,10 @@ pub(crate) async fn run(plan: &Arc<Plan>, peers: Bound) -> Result<(), Error> {
 async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result<Marker, Error> {
     blocking::<_, Error>(plan, |plan| Ok(plan.data.check_repairable()?)).await?;
     check_closed(plan, identity).await?;
+    let record = plan.recovery_files().timeline()?;
+    timelines::check_repair(plan, &record).await?;
     let (workers, among_peers) = among_peers(&mut peers)?;
-    let rescue = Arc::new(Rescue::on(&plan.recovery_files().timeline()?.timeline));
+    let rescue = Arc::new(Rescue::on(&record.timeline));
     let (transport, carried) = plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
     let serving = serve_peers(peers, carried, workers, plan)?;
     let config = state::Config { node: identity.node, ..plan.host_config().state };

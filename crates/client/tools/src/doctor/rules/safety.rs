@@ -36,7 +36,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
         report.findings.extend(broken_backups(now));
     }
     if let Some(backups) = &options.backups {
-        backup(now, backups, &options.thresholds, report);
+        backup(evidence, backups, &options.thresholds, report);
     }
     match &evidence.open_for {
         Ok(None) => {}
@@ -221,13 +221,19 @@ fn broken_backups(now: &Survey) -> Option<Finding> {
     Some(finding.because([line]).mend(advice, "etcdctl autopilot events"))
 }
 
-fn backup(now: &Survey, backups: &Backups, thresholds: &Thresholds, report: &mut Report) {
-    let target = escape(backups.target.as_bytes());
+fn backup(evidence: &Evidence, backups: &Backups, thresholds: &Thresholds, report: &mut Report) {
+    let (now, target) = (&evidence.now, escape(backups.target.as_bytes()));
+    if let Err(why) = &evidence.timeline {
+        report.skip("the timeline of the backups", why);
+    }
+    let is_foreign = backups.cluster_id.as_ref().is_some_and(|id| *id != now.cluster_id);
+    let is_forked = evidence.timeline.iter().any(|own| own.compare(&backups.timeline).differs());
     let finding = match &backups.newest {
         Err(why) => Finding::new(Check::BackupMissing, Severity::Critical, "there is no backup")
             .because([format!("{target}: {why}")]),
-        Ok(_) if backups.cluster_id.as_ref().is_some_and(|id| *id != now.cluster_id) => {
-            let line = format!("the newest one in {target} is not of cluster {}", now.cluster_id);
+        Ok(_) if is_foreign || is_forked => {
+            let how = if is_foreign { "not of" } else { "of another timeline of" };
+            let line = format!("the newest one in {target} is {how} cluster {}", now.cluster_id);
             let summary = "there is no backup of this cluster";
             let finding = Finding::new(Check::BackupMissing, Severity::Critical, summary);
             let advice = "give it a target of its own; if it was restored from this one, save \

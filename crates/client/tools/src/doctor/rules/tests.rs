@@ -60,6 +60,7 @@ fn cluster(change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
         drained: Ok(Vec::new()),
         prefixes: Ok(Vec::new()),
         live_bytes: None,
+        timeline: Ok(Default::default()),
         timelines: Default::default(),
         clients: Ok(Vec::new()),
         certificates: Vec::new(),
