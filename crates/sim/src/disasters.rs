@@ -264,7 +264,7 @@ impl DisasterRun<'_> {
             let report = TimelineReport { cluster: CLUSTER, timeline, revision, has_leader };
             let is_dialed =
                 own.record.voters.contains(&url) || own.record.former_peers.contains(&url);
-            let is_reported = is_dialed && own.record.conflicts_with(&report);
+            let is_reported = is_dialed && own.record.conflicts_with(&url, &report);
             let is_split = own.was_led && other.was_led && own.history != other.history;
             if is_split && has_quorum && has_leader && own.voters.contains(&peer) {
                 ensure!(is_reported, "machine {at} does not report the other history at {peer}");

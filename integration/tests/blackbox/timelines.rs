@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use harness::until;
-use integration::{Cluster, Joining, Member, PATIENCE, Server, eventually, succeed};
+use integration::{Cluster, Etcdctl, Joining, Member, PATIENCE, Server, eventually, succeed};
 
 use crate::doctor::Report;
 use crate::migration::put;
@@ -20,9 +20,12 @@ const RECORD: &str = "member/timeline.json";
 pub(crate) fn wait_for_timeline(cluster: &mut Cluster) {
     for member in &mut cluster.members {
         member.wait_for_log(&["updated command level"]);
-        let record = member.data_dir.join(RECORD);
-        eventually(PATIENCE, "the record", || record.metadata());
+        wait_for_record(member);
     }
+}
+
+fn wait_for_record(member: &Member) {
+    eventually(PATIENCE, "the record", || member.data_dir.join(RECORD).metadata());
 }
 
 /// Three members with the key `shared`.
@@ -79,9 +82,20 @@ fn former_members_stay_out_across_restarts_until_they_are_unfenced() {
 
 #[test]
 fn members_that_are_restored_separately_form_one_cluster_without_the_old_member() {
-    let mut cluster = start(&[]);
-    let (file, listing) = (cluster.path().join("snapshot"), cluster.listing());
+    let cluster = start(&[]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    restore_next_to_old_member(cluster, &etcdctl, FENCED);
+}
+
+#[test]
+fn a_snapshot_without_a_timeline_does_not_merge_with_an_old_member() {
+    let etcd = Cluster::start_genuine("3.7", 1, &[]);
+    restore_next_to_old_member(start(&[]), &etcd.own_etcdctl(), CONFLICT);
+}
+
+/// Restores two members. The third one returns with its old data, logs a line, and is restored too.
+fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &str) {
+    let (file, listing) = (cluster.path().join("snapshot"), cluster.listing());
     etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
     cluster.members.iter_mut().for_each(Member::kill);
     let restore = |member: &mut Member| {
@@ -94,7 +108,11 @@ fn members_that_are_restored_separately_form_one_cluster_without_the_old_member(
     };
     cluster.members[..2].iter_mut().for_each(restore);
     cluster.start_these(&[0, 1]);
-    cluster.members[2].fail_to_start(&[FENCED]);
+    cluster.members[..2].iter().for_each(wait_for_record);
+    cluster.members[2].spawn();
+    cluster.members[2].wait_for_log(&[line]);
+    put(&cluster.members[0], "next to the old member");
+    cluster.members[2].kill();
     restore(&mut cluster.members[2]);
     cluster.members[2].start();
     put(&cluster.members[2], "restored");
@@ -128,9 +146,7 @@ fn a_lost_engine_is_not_repaired_from_another_timeline() {
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[1..].iter_mut().for_each(Member::wipe);
     cluster.start_these(&[1, 2]);
-    for member in &cluster.members[1..] {
-        eventually(PATIENCE, "the record", || member.data_dir.join(RECORD).metadata());
-    }
+    cluster.members[1..].iter().for_each(wait_for_record);
     let member = &mut cluster.members[0];
     fs::remove_dir_all(member.data_dir.join("member/lsm")).unwrap();
     member.fail_to_start(&["the other voters are on another timeline"]);

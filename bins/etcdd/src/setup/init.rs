@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use autopilot::{Heritage, Pilot, VOTERS_MAX, backups, enrolment};
+use autopilot::{Heritage, Pilot, VOTERS_MAX, backups, enrolment, lineage};
 use backup::Manifest;
 use client::{Client, Reason};
 use cmdline::flags::{Flag, FlagType};
@@ -83,7 +83,8 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         ([number, revision], time) => format!("{target}\n{number} {revision} {time}"),
     };
     let is_noted = |file| pki::read(&directory.file(file)).is_ok_and(|noted| noted == note);
-    let is_resumed = is_noted(UNFINISHED);
+    // After a failed restore, the operator may have put the former data back.
+    let is_resumed = is_noted(UNFINISHED) && !lineage::has_served(&site.data_dir);
     let is_done = target.is_empty() || is_noted(RESTORED) && site.has_data();
     if site.configuration().exists() && !is_resumed && is_done {
         return site.report_set_up();
@@ -337,11 +338,8 @@ fn report(
         Some(Manifest { number, time, .. }) => format!("Restored backup {number} of {time:.0}"),
         None => "Founded a cluster".to_owned(),
     };
-    if source.is_some() {
-        say(
-            "Former machines may have newer data. Before one joins, stop its member, and move its \
-             data directory away.",
-        )?;
+    if let Some(source) = source {
+        report_consequences(site, flags, source)?;
     }
     let argument = match site.flags.string("token-file") {
         "" => quoted(token)?,
@@ -357,4 +355,23 @@ fn report(
         flags["advertise-client-urls"],
         TOKEN_LIFE.as_secs() / 3_600
     ))
+}
+
+fn report_consequences(
+    site: &Site<'_>,
+    flags: &MemberFlags,
+    source: &Source,
+) -> Result<(), String> {
+    say("Former machines may have newer data. Before one joins, stop its member, and move its \
+         data directory away.")?;
+    if flags.get("backup-target") != Some(&source.config.target) {
+        let file = site.configuration();
+        say(&format!("They keep their backup target, so change it as in {}.", file.display()))?;
+    }
+    if source.backup.number != source.newest.number {
+        say(
+            "Warning: later revocations, and changes to users and roles, are undone; repeat them.",
+        )?;
+    }
+    Ok(())
 }

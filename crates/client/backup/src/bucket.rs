@@ -97,15 +97,16 @@ impl Bucket {
         format!("{:?}", format!("{}{name}", self.url))
     }
 
-    /// Every command begins with a listing, so this function also reports missing credentials.
-    pub(crate) async fn list(&self) -> Result<Vec<Listed>, Error> {
+    /// The objects whose names have this start. Every command begins with a listing, so this
+    /// function also reports missing credentials.
+    pub(crate) async fn list(&self, start: &str) -> Result<Vec<Listed>, Error> {
         (self.service.authenticate)().await.map_err(|error| {
             let (url, usual) = (self.describe(""), self.service.usual_credentials);
             Error(format!("{url} needs {usual}, or a role; found none ({})", reason(&error)))
         })?;
         let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
         // Other objects are left out, because `object_store` rejects a page with an unusual name.
-        let ours = format!("{}backup-", prefix.as_deref().unwrap_or(""));
+        let ours = format!("{}{start}", prefix.as_deref().unwrap_or(""));
         let (mut listed, mut page_token) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
             let delimiter = Some("/".into());

@@ -10,7 +10,7 @@ use recovery::retention::select_by_time;
 use crate::bucket::Listed;
 use crate::error::{Error, ReadFailure};
 use crate::manifest::{BackupKind, DecodeError, Manifest};
-use crate::store::{Store, reservation_name};
+use crate::store::Store;
 
 /// Manifests that are requested at once. This hides most of the latency of a bucket.
 const READS_MAX: usize = 16;
@@ -136,20 +136,6 @@ impl<'a> Catalog<'a> {
             }
         }
         Ok(None)
-    }
-
-    /// Whether one of these peer URLs has [reserved](Store::reserve_restore) the backup.
-    pub(crate) async fn is_reserved(
-        &self,
-        backup: &Manifest,
-        urls: &[String],
-    ) -> Result<bool, Error> {
-        let name = reservation_name(backup);
-        if !self.sizes.contains_key(&name) {
-            return Ok(false);
-        }
-        let owner = self.store.read(&name).await?;
-        Ok(urls.iter().any(|url| url.as_bytes() == owner))
     }
 
     /// Whether all files exist that are needed to restore `last`, and their sizes add up.
@@ -286,7 +272,7 @@ impl fmt::Display for RestorePoint {
             Self::Newest => write!(f, "backup"),
             Self::Number(number) => write!(f, "backup {number}"),
             Self::Revision(revision, None) => {
-                write!(f, "backup with revision {revision} in its newest history")
+                write!(f, "backup with revision {revision} in its newest history; add a number")
             }
             Self::Revision(revision, Some(number)) => {
                 write!(f, "backup with revision {revision} up to backup {number}")

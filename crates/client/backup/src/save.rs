@@ -213,7 +213,8 @@ impl Predecessor<'_> {
             newest: &self.previous.extension.provenance,
             legacy: self.source.legacy_relation(self.previous),
             is_scheduled: scheduled.is_some(),
-            is_reserved: self.catalog.is_reserved(self.previous, &cluster.peer_urls).await?,
+            is_reserved: cluster.run != self.previous.extension.provenance.run
+                && self.store.is_reserved(self.previous, &cluster.peer_urls).await?,
             is_contested: scheduled
                 .is_some_and(|it| it.is_contested || it.waited.0 != self.previous.number),
         })
@@ -282,7 +283,10 @@ fn check_not_exposed(store: &Store, previous: &Manifest) -> Result<(), Error> {
         return Ok(());
     }
     let place = store.describe("");
-    Err(Error(format!("{place} has encrypted backups; name a recipient, or choose another target")))
+    Err(Error(format!(
+        "{place} has encrypted backups; name a recipient (--encrypt-to, or --backup-encrypt-to for \
+         a member), or choose another target"
+    )))
 }
 
 /// Moves the data from its draft to the staged file, and describes the encryption.

@@ -97,6 +97,26 @@ impl Store {
         }
     }
 
+    /// Whether one of these peer URLs has [reserved](Self::reserve_restore) the backup.
+    pub(crate) async fn is_reserved(
+        &self,
+        backup: &Manifest,
+        urls: &[String],
+    ) -> Result<bool, Error> {
+        let name = reservation_name(backup);
+        let exists = match &self.location {
+            StoreLocation::Directory(path) => path.join(&name).exists(),
+            StoreLocation::Bucket(bucket) => {
+                bucket.list(&name).await?.iter().any(|it| it.name == name)
+            }
+        };
+        if !exists {
+            return Ok(false);
+        }
+        let owner = self.read(&name).await?;
+        Ok(urls.iter().any(|url| url.as_bytes() == owner))
+    }
+
     fn at(location: StoreLocation) -> Self {
         let (recipients, identities) = Default::default();
         Self { location, recipients, identities, scratch: None }
@@ -139,7 +159,7 @@ impl Store {
             StoreLocation::Directory(path) => fs::read_dir(path)
                 .and_then(|entries| entries.map(|entry| entry.map(listed)).collect())
                 .map_err(Error::file("list", path)),
-            StoreLocation::Bucket(bucket) => bucket.list().await,
+            StoreLocation::Bucket(bucket) => bucket.list("backup-").await,
         }
     }
 
@@ -251,7 +271,7 @@ impl Store {
 }
 
 /// The name of the record of [`Store::reserve_restore`].
-pub(crate) fn reservation_name(backup: &Manifest) -> String {
+fn reservation_name(backup: &Manifest) -> String {
     format!("restore-{}-{:.12}", backup.number, backup.sha256)
 }
 

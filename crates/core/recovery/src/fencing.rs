@@ -49,14 +49,10 @@ pub struct TimelineRecord {
 
 /// Why a member is fenced.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, thiserror::Error)]
-#[error(
-    "this member is fenced: {url} was restored or forced, and has continued this cluster from \
-     revision {fork_point} as timeline {successor}"
-)]
+#[error("this member is fenced: {url} runs a cluster that was restored or forced from this one")]
 pub struct SuccessorFound {
     url: String,
     successor: TimelineId,
-    fork_point: i64,
 }
 
 impl TimelineRecord {
@@ -72,25 +68,38 @@ impl TimelineRecord {
         (self.cluster, self.timeline) = (cluster, timeline.clone());
     }
 
-    /// Whether the reporting member has another history of this cluster. An address can also pass
-    /// to a different cluster, which is no conflict.
+    /// Whether the member at a peer URL has another history. A former peer's address can pass to a
+    /// different cluster, which is no conflict.
     #[must_use]
-    pub fn conflicts_with(&self, report: &TimelineReport) -> bool {
+    pub fn conflicts_with(&self, url: &String, report: &TimelineReport) -> bool {
         let relation = self.timeline.compare(&report.timeline);
-        relation.is_fork() || relation.differs() && report.cluster == self.cluster
+        let is_reused = self.former_peers.contains(url) && report.cluster != self.cluster;
+        relation.is_fork() || relation.differs() && !is_reused
     }
 
     /// Fences the member if this URL is a voter's and runs a successor. Call this only for a
     /// member that is starting or has no quorum.
     pub fn fence_if_superseded(&mut self, url: &String, report: &TimelineReport) {
         // A restored member without an ID has never had a leader, and may never get one.
-        if let Some(successor) = report.timeline.id.filter(|id| !self.rejected.contains(id))
+        if let Some(successor) = report.timeline.id
             && self.voters.contains(url)
             && self.timeline.compare(&report.timeline) == TimelineRelation::Ancestor
-            && let Some(fork_point) = self.timeline.fork_point(&report.timeline)
         {
-            self.fence = Some(SuccessorFound { url: url.clone(), successor, fork_point });
+            self.fence_by(url, successor);
         }
+    }
+
+    /// Fences the member, unless an operator has rejected this successor.
+    pub fn fence_by(&mut self, url: &str, successor: TimelineId) {
+        if !self.rejected.contains(&successor) {
+            self.fence = Some(SuccessorFound { url: url.into(), successor });
+        }
+    }
+
+    /// Whether the record says nothing that a start needs.
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        self.timeline.is_unknown() && self.fence.is_none() && self.rejected.is_empty()
     }
 
     /// Why the member must stay out, if it must.

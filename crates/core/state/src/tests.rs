@@ -15,6 +15,7 @@ mod open;
 mod ranges;
 mod retention;
 mod streams;
+mod timelines;
 mod txns;
 mod users;
 mod v2;

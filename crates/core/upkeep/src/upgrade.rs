@@ -107,8 +107,9 @@ impl Request {
                         return Some(Ok(status));
                     };
                     (status.level, status.waiting) = (level.0.into(), Vec::new());
-                    let (common, id) = (CommonVersion { version, level }, TimelineId(io.draw_id()));
-                    let command = version_command(&facts.state, common, id);
+                    let id = (level >= Level::TIMELINES).then(|| TimelineId(io.draw_id()));
+                    let command =
+                        version_command(&facts.state, CommonVersion { version, level }, id);
                     Phase::Proposing(io.propose_urgently(command), status)
                 }
                 Phase::Proposing(task, status) => {

@@ -44,13 +44,31 @@ pub fn short_version(version: Version) -> String {
     format!("{}.{}", version.major, version.minor)
 }
 
-/// The command that sets a version and a level. If the cluster needs a timeline, it gets this ID.
-pub(crate) fn version_command(state: &Published, common: Common, id: TimelineId) -> Command {
+/// The command that sets a version and a level. With an ID, the cluster keeps or gets a timeline.
+pub(crate) fn version_command(
+    state: &Published,
+    common: Common,
+    id: Option<TimelineId>,
+) -> Command {
     let command = common.command_at(state.level);
-    if common.level < Level::TIMELINES && state.cluster_version.is_some() {
-        return command;
+    match id {
+        Some(id) => with_timeline(command, &state.timeline().or_id(id)),
+        None => command,
     }
-    with_timeline(command, &state.timeline().or_id(id))
+}
+
+/// Whether the cluster has a timeline although it has not reached the level for it.
+fn is_provisional(state: &Published) -> bool {
+    state.level < Level::TIMELINES && state.timeline().id.is_some()
+}
+
+/// The present version and level, if they must be set again to add or drop a provisional timeline.
+/// That never happens while etcd can be a member, because etcd counts such commands.
+fn repeated(state: &Published, wants_timeline: bool) -> Option<Common> {
+    let is_needed = (Level(1)..Level::TIMELINES).contains(&state.level)
+        && state.open_version().is_none()
+        && wants_timeline != is_provisional(state);
+    is_needed.then_some(Common { version: state.cluster_version?, level: state.level })
 }
 
 /// Proposes this member's name and client URLs until they are applied.
@@ -184,10 +202,10 @@ impl Agreement {
             }
             AgreementPhase::AskingVersions(survey) => {
                 let versions = survey.wait(io)?;
-                // If the level cannot be raised, the levels of the members do not matter.
                 let can_raise = may_raise && facts.config.supported.level > facts.state.level;
+                let needs_levels = can_raise || is_provisional(&facts.state);
                 let asked =
-                    facts.members().filter(|id| can_raise && version(&versions, *id).is_some());
+                    facts.members().filter(|id| needs_levels && version(&versions, *id).is_some());
                 let survey = Survey::begin(io, asked, Question::Level(()));
                 AgreementPhase::AskingLevels(versions, survey)
             }
@@ -202,12 +220,14 @@ impl Agreement {
                     let level = if is_asked { level(&levels, id)? } else { facts.state.level };
                     Some(Common { version: version(versions, id)?, level })
                 };
-                let has_older = levels
-                    .keys()
-                    .any(|id| level(&levels, *id).is_some_and(|it| it < Level::TIMELINES));
+                // An older member ignores a timeline, and might propose another after its upgrade.
+                let known = levels.keys().filter_map(|id| level(&levels, *id));
+                let wants_timeline = (may_raise || is_provisional(&facts.state))
+                    && known.min() >= Some(Level::TIMELINES);
                 // A member that was added during this round has not answered.
-                match facts.state.agreed(&facts.members().map(supported).collect::<Vec<_>>()) {
-                    Some(common) => self.propose(io, facts, common, has_older),
+                let agreed = facts.state.agreed(&Vec::from_iter(facts.members().map(supported)));
+                match agreed.or(repeated(&facts.state, wants_timeline).filter(|_| is_certain)) {
+                    Some(common) => self.propose(io, facts, common, wants_timeline),
                     None => AgreementPhase::Pausing(io.now + self.pause),
                 }
             }
@@ -234,14 +254,13 @@ impl Agreement {
         Some(())
     }
 
-    /// Proposes a version and a level, with etcd's log lines. `has_older` says that a member would
-    /// ignore a timeline, and might propose another one after its upgrade.
+    /// Proposes a version and a level, with etcd's log lines.
     fn propose(
         &self,
         io: &mut Io,
         facts: &Facts,
         common: Common,
-        has_older: bool,
+        wants_timeline: bool,
     ) -> AgreementPhase {
         let (former, to) = (facts.state.cluster_version, short_version(common.version));
         let new = Some(common.version).filter(|version| Some(*version) != former);
@@ -255,11 +274,8 @@ impl Agreement {
             Some(_) => {}
         }
         let id = self.timeline.unwrap_or_else(|| TimelineId(io.draw_id()));
-        let command = if has_older {
-            common.command_at(facts.state.level)
-        } else {
-            version_command(&facts.state, common, id)
-        };
+        let id = (wants_timeline || common.level >= Level::TIMELINES).then_some(id);
+        let command = version_command(&facts.state, common, id);
         AgreementPhase::Proposing(io.propose(command, Some(self.term)), new)
     }
 }

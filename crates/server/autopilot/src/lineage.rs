@@ -1,7 +1,7 @@
 //! Keeps a cluster apart from one that was restored from it. Both have the same authorities and
 //! addresses, so clients would scatter their writes over them.
 //!
-//! Fencing comes first. This covers backups without a timeline, and a restore on a replica.
+//! Timelines do not cover a backup from before the first timeline, or a restore on a replica.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use config::Config;
 use datadir::RecoveryFiles;
 use futures_util::future::join_all;
 use pki::MachineDir;
-use recovery::Timeline;
+use recovery::{Timeline, TimelineId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use urls::Url;
@@ -40,23 +40,22 @@ pub(crate) struct Lineage {
     pub(crate) cluster: String,
     history: String,
     restored_from: String,
+    timeline: Option<TimelineId>,
 }
 
-/// Checks that no known machine runs a cluster that was restored from this member's.
-///
-/// # Errors
-///
-/// When one does.
-pub async fn check_not_restored(config: &Config) -> Result<(), String> {
-    let Some(directory) = config.cluster.autopilot.machine_dir.clone().map(MachineDir) else {
-        return Ok(());
-    };
-    let succeeds = |own: &Lineage, other: &Lineage| {
+/// The peer URL and the timeline of a known machine whose cluster was restored from this member's.
+pub async fn find_restored(config: &Config) -> Option<(String, TimelineId)> {
+    let directory = MachineDir(config.cluster.autopilot.machine_dir.clone()?);
+    let own = Lineage::read(&config.data_dir)?;
+    let succeeds = |(_, other): &(String, Lineage)| {
         !other.restored_from.is_empty()
             && [&own.history, &own.cluster].contains(&&other.restored_from)
     };
     // A member with data starts without this list, and writes it again.
-    check(&directory, &config.data_dir, &directory.peers().unwrap_or_default(), succeeds).await
+    let others = other_clusters(&directory, &own, &directory.peers().unwrap_or_default()).await;
+    let (url, other) = others.into_iter().find(succeeds)?;
+    // Release 0.1.3 has no timelines, but it gives each restored cluster a random ID.
+    Some((url, other.timeline.or(other.cluster.parse().ok())?))
 }
 
 /// Checks that these machines run no other cluster than that of the data directory.
@@ -65,7 +64,22 @@ pub async fn check_not_restored(config: &Config) -> Result<(), String> {
 ///
 /// When one does.
 pub async fn check_same(directory: &MachineDir, data: &Path, peers: &[Url]) -> Result<(), String> {
-    check(directory, data, peers, |_, _| true).await
+    let Some(own) = Lineage::read(data) else { return Ok(()) };
+    let others = other_clusters(directory, &own, peers).await;
+    let Some((url, other)) = others.first() else { return Ok(()) };
+    Err(format!(
+        "{url} runs cluster {}, but this machine has data of cluster {}; to join, stop this \
+         member, move {} away, and start it again; to keep this data, stop that cluster",
+        other.cluster,
+        own.cluster,
+        data.join("member").display()
+    ))
+}
+
+/// Whether a machine's member has served with this data directory.
+#[must_use]
+pub fn has_served(data: &Path) -> bool {
+    Lineage::read(data).is_some()
 }
 
 /// The timeline of the data in this directory.
@@ -80,6 +94,7 @@ impl Lineage {
             cluster: pilot.handle.identity().cluster.to_string(),
             history: registry.history.clone(),
             restored_from: registry.restored_from.clone(),
+            timeline: pilot.timeline_report().timeline.id,
         }
     }
 
@@ -93,31 +108,23 @@ impl Lineage {
     }
 }
 
-async fn check(
+/// The machines at which another cluster has a quorum.
+async fn other_clusters(
     directory: &MachineDir,
-    data: &Path,
+    own: &Lineage,
     peers: &[Url],
-    prevails: impl Fn(&Lineage, &Lineage) -> bool,
-) -> Result<(), String> {
-    let Some(own) = Lineage::read(data) else { return Ok(()) };
+) -> Vec<(String, Lineage)> {
     let connector = &guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
     let ask = |url| async move {
         timeout(PATIENCE, guest(connector, url).send(GREETING_PATH, None)).await
     };
+    let mut found = Vec::new();
     for (url, answer) in peers.iter().zip(join_all(peers.iter().map(ask)).await) {
         if let Ok(Ok(Ok(Greeting { has_quorum: true, lineage, .. }))) = answer
             && lineage.cluster != own.cluster
-            && prevails(&own, &lineage)
         {
-            return Err(format!(
-                "{url} runs cluster {}, but this machine has data of cluster {}; to join, stop \
-                 this member, move {} away, and start it again; to keep this data, stop that \
-                 cluster",
-                lineage.cluster,
-                own.cluster,
-                data.join("member").display()
-            ));
+            found.push((url.to_string(), lineage));
         }
     }
-    Ok(())
+    found
 }

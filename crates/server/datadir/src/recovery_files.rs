@@ -43,14 +43,14 @@ impl RecoveryFiles {
         })
     }
 
-    /// Stores the record. That of the unknown timeline needs no file.
+    /// Stores the record. A blank one needs no file.
     ///
     /// # Errors
     ///
     /// When the file system reports an error.
     pub fn set_timeline(&self, record: &TimelineRecord) -> Result<(), Error> {
         let text = serde_json::to_string(record).expect("the record is plain data");
-        self.write(TIMELINE, (!record.timeline.is_unknown()).then_some(&text))
+        self.write(TIMELINE, (!record.is_blank()).then_some(&text))
     }
 
     /// The [token](recovery::force) of the last start with `--force-new-cluster`.

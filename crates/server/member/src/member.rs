@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use autopilot::{certificates, lineage, presence};
+use autopilot::{certificates, presence};
 use config::Error;
 use host::Handle;
 use lifecycle::{Ending, Lifecycle, Next, StopReason};
@@ -40,7 +40,6 @@ impl Member {
         }
         let plan = Arc::new(Plan::new(settled)?);
         Box::pin(timelines::check_start(&plan)).await?;
-        Box::pin(lineage::check_not_restored(&plan.config)).await.map_err(Error::Bootstrap)?;
         if plan.config.cluster.force_new && plan.config.cluster.autopilot.is_on {
             let connector = plan.reach().connector;
             Box::pin(presence::check_quorum_lost(&plan.config, &connector))

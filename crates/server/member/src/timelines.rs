@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use autopilot::{Pilot, conflicts};
+use autopilot::{Pilot, conflicts, lineage};
 use config::Error;
 use datadir::shell_word;
 use futures_util::future::join_all;
@@ -28,11 +28,14 @@ pub(crate) async fn check_start(plan: &Arc<Plan>) -> Result<(), Error> {
     // The start reports a directory that cannot be inspected.
     let has_log = || plan.data.inspect(&plan.chosen.stores).is_ok_and(|contents| contents.has_log);
     let mut record = plan.recovery_files().timeline()?;
-    if plan.config.cluster.force_new || record.timeline.is_unknown() || !has_log() {
+    if plan.config.cluster.force_new || !has_log() {
         return Ok(());
     }
     if record.fence().is_none() {
-        for (url, report) in find_conflicts(plan, &record, record.voters.clone()).await {
+        let search = find_conflicts(plan, &record, record.voters.clone());
+        let (found, restored) = tokio::join!(search, lineage::find_restored(&plan.config));
+        restored.iter().for_each(|(url, successor)| record.fence_by(url, *successor));
+        for (url, report) in found {
             conflicts::log(&record.timeline, &url, &report);
             record.fence_if_superseded(&url, &report);
         }
@@ -134,7 +137,7 @@ async fn find_conflicts(
     urls: Vec<String>,
 ) -> Vec<(String, TimelineReport)> {
     let mut reports = dial(plan, urls).await;
-    reports.retain(|(_, report)| record.conflicts_with(report));
+    reports.retain(|(url, report)| record.conflicts_with(url, report));
     reports
 }
 

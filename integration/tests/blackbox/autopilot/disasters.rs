@@ -1,6 +1,7 @@
 //! Forced clusters, restores and drills with the autopilot.
 
 use std::fs;
+use std::process::Command;
 
 use harness::{READY_LINE, until};
 use integration::{Cluster, Machine, Member, Server};
@@ -172,4 +173,64 @@ fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
     member.kill();
     member.wipe();
     member.fail_to_start(&["was restored before"]);
+}
+
+#[test]
+fn a_leftover_source_does_not_replace_the_clusters_own_backups() {
+    let (origin, backups) = (Cluster::start(1), TempDir::new().unwrap());
+    let [source, target] =
+        [&origin.path().join("backups"), backups.path()].map(|it| it.display().to_string());
+    origin.own_etcdctl().run(&["backup", "save", &source]);
+    let mut cluster = restorer(&["--autopilot-restore-from", &source, "--backup-target", &target]);
+    cluster.start_all();
+    let member = &mut cluster.members[0];
+    member.wait_for_log(&["saved a backup"]);
+    put(&origin.members[0], "later");
+    origin.own_etcdctl().run(&["backup", "save", &source]);
+    member.kill();
+    member.wipe();
+    member.fail_to_start(&["was restored before"]);
+}
+
+#[test]
+fn a_failed_restore_is_not_resumed_on_the_former_data() {
+    let (mut machine, backups) = (Machine::new("a"), TempDir::new().unwrap());
+    let target = &backups.path().display().to_string();
+    machine.init(&[]);
+    let saved = machine.etcdctl().json(&["backup", "save", target]);
+    until("the lineage", || machine.file("data/member/lineage.json").exists());
+    machine.process = None;
+    let (data, away) = (machine.file("data"), machine.folder.path().join("away"));
+    fs::rename(&data, &away).unwrap();
+    let name = saved["file"].as_str().unwrap();
+    fs::write(backups.path().join(name), "").unwrap();
+    machine.spawn(&["init", "--restore", target]).wait_for(name);
+    machine.process = None;
+    copy(&away, &data);
+    machine.spawn(&["init", "--restore", target]).wait_for("has the data of a member");
+}
+
+#[test]
+fn a_restore_on_a_replica_fences_the_voter_until_it_is_unfenced() {
+    let ([mut a, mut b], backups) = (["a", "b"].map(Machine::new), TempDir::new().unwrap());
+    let (target, [key, _]) =
+        (&backups.path().display().to_string(), identity_files(backups.path()));
+    let token = a.init(&["--voters=1"]);
+    b.spawn(&["join", &token]);
+    wait_for_roles(&a.etcdctl(), "a", "b");
+    a.etcdctl().run(&["backup", "save", target, "--encrypt-to", RECIPIENT]);
+    let note = a.file("data/member/lineage.json");
+    until("the history", || {
+        fs::read_to_string(&note).is_ok_and(|it| !it.contains(r#""history":"""#))
+    });
+    (a.process, b.process) = (None, None);
+    fs::remove_dir_all(b.file("data")).unwrap();
+    b.init(&["--restore", target, "--identity-file", &key]);
+    for _ in ["while b runs", "while it is down"] {
+        a.spawn(&["join"]).wait_for(FENCED);
+        b.process = None;
+    }
+    let mut unfence = Command::new(Server::under_test().beside("etcdutl"));
+    integration::succeed(unfence.args(["unfence", "--data-dir"]).arg(a.file("data")));
+    a.spawn(&["join"]).wait_for(READY_LINE);
 }

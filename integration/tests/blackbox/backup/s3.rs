@@ -184,10 +184,23 @@ fn credentials_that_may_not_delete_fail_before_the_chain_is_downloaded() {
     site.save("first");
     site.backup("save --full");
     order(&mut server, "AccessDenied DELETE");
-    order(&mut server, "AccessDenied GET .*snapshot");
-    site.refuses("prune --keep=1", "could not delete");
+    order(&mut server, "AccessDenied GET [^?]*snapshot");
+    site.refuses("prune --keep=1", "could not remove");
     site.refuses("prune --keep=1", "nothing is deleted");
     assert_eq!(site.names(LOCATION).len(), 4);
+}
+
+#[test]
+fn the_machine_that_has_reserved_a_restore_continues_the_backups() {
+    let mut site = Site::start();
+    crate::timelines::wait_for_timeline(&mut site.cluster);
+    let _server = serve(&mut site);
+    let saved = site.save("first");
+    site.roll_back("--number=1");
+    site.refuses("save", "--new-cluster");
+    let name = format!("{LOCATION}/restore-1-{:.12}", saved["sha256"].as_str().unwrap());
+    fs::write(site.path(&name), &site.cluster.members[0].peer_url).unwrap();
+    site.save("new_history");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::apply::work::Work;
 use crate::codec::entry::{known_from, raised_by};
 use crate::codec::operation::Operation;
 use crate::halt::Halt;
-use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, OLDEST, Version};
+use crate::level::{CLOSED_ONLY_ID, CommonVersion, Level, Version};
 use crate::permit::{self, Rules};
 use crate::queries::answer::Answering;
 use crate::records::alarm::{self, Alarms};
@@ -203,8 +203,13 @@ impl Work<'_> {
 
     /// Applies [`with_timeline`](crate::with_timeline).
     fn adopt_timeline(&mut self, command: &Command) {
-        let proposed = timeline::proposed_by(command).filter(|_| self.allows_timeline());
-        let Some(proposed) = proposed else { return };
+        let proposed = timeline::proposed_by(command).filter(|_| self.open_version.is_none());
+        let Some(proposed) = proposed else {
+            if self.level < Level::TIMELINES {
+                self.drop_timeline();
+            }
+            return;
+        };
         if self.timeline.compare(&proposed) == TimelineRelation::Ancestor {
             // A new member that replayed the earlier entries would be on the parent's timeline.
             self.set_floor();
@@ -215,17 +220,12 @@ impl Work<'_> {
         self.timeline = Arc::new(proposed);
     }
 
-    /// Drops the timeline if etcd or an older release may be a member.
-    pub(crate) fn drop_unsupported_timeline(&mut self) {
-        if !self.allows_timeline() && !self.timeline.is_unknown() {
+    /// Drops the timeline, because etcd or an older release may be a member.
+    pub(crate) fn drop_timeline(&mut self) {
+        if !self.timeline.is_unknown() {
             self.group.tables_mut().delete(CLUSTER, TIMELINE);
             self.timeline = Arc::default();
         }
-    }
-
-    fn allows_timeline(&self) -> bool {
-        self.open_version.is_none()
-            && (self.level >= Level::TIMELINES || self.cluster_version <= Some(OLDEST))
     }
 
     /// Makes peers that lack this entry receive a snapshot.
@@ -294,7 +294,9 @@ impl Work<'_> {
         }
         (self.cluster_version, self.level) = (Some(common.version), common.level);
         self.open_version = open_version;
-        self.drop_unsupported_timeline();
+        if open_version.is_some() {
+            self.drop_timeline();
+        }
     }
 }
 

@@ -179,7 +179,7 @@ impl Work<'_> {
         let record = alloc::format!("{version}").into_bytes();
         self.group.tables_mut().put(CLUSTER, crate::tables::OPEN, record);
         self.open_version = Some(version);
-        self.drop_unsupported_timeline();
+        self.drop_timeline();
         let members = self.members.current.values();
         let changes = members.map(|member| 1 + u64::from(!member.client_urls.is_empty()));
         self.raise_v2_index(changes.sum::<u64>() + u64::from(self.cluster_version.is_some()))

@@ -3,8 +3,9 @@
 //! The command that sets the cluster's version carries the timeline, in a field that etcd and older
 //! releases ignore. So a cluster gets it in the same entry as the level for timelines.
 //!
-//! A new cluster reaches that level only when all members have started. Its first leader therefore
-//! commits the timeline at once, and it is dropped again if a member turns out to lack the level.
+//! A new or restored cluster reaches that level only when all members have started. Its first
+//! leader therefore commits a provisional timeline at once. If a member turns out to lack the
+//! level, a command without a timeline drops it again.
 
 use alloc::string::ToString;
 

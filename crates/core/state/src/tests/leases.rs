@@ -236,3 +236,11 @@ fn a_dead_lease_ends_although_the_leader_restarts_again_and_again() {
     }
     assert!(world.machine.leases().is_empty());
 }
+
+#[test]
+fn a_lease_without_keys_is_client_data() {
+    let mut world = World::new();
+    assert!(!world.published().has_client_data());
+    world.grant(1, 60).unwrap();
+    assert!(world.published().has_client_data());
+}

@@ -163,10 +163,23 @@ async fn merge(
 ) -> Result<(Restored, i64), String> {
     let (source, point) = (source(target, config), restore_point(config)?);
     let store = open_to_restore(&source)?.with_scratch(scratch.to_owned());
+    let last = newest(&source).await?;
     if target.saves
         && let Some(own) = newest(target).await?
     {
-        check_not_repeated(&backup::select(&store, point).await?, point, &own)?;
+        let selected = backup::select(&store, point).await;
+        let selected = selected.map_err(|why| format!("{why}; check --autopilot-restore-*"))?;
+        // Flags that are left over from one disaster must not discard later writes in the next one.
+        if last.as_ref().map(|it| it.time) != Some(own.time) || is_repeated(&selected, point, &own)
+        {
+            return Err(format!(
+                "--backup-target has backups up to number {}, which may be of a cluster that was \
+                 restored before with these flags; to keep their writes, remove the \
+                 --autopilot-restore-* flags; to discard them, restore with \
+                 --autopilot-restore-from and an empty --backup-target",
+                own.number
+            ));
+        }
     }
     let has_hash = |file: &Path, hash| {
         report("verifying the hash".into());
@@ -182,31 +195,18 @@ async fn merge(
         options.hash_check = Some((&has_hash, &flag));
     }
     let restored = backup::restore(&store, &scratch.join("snapshot"), options).await?;
-    Ok((restored, newest(&source).await?.map_or(0, |backup| backup.revision)))
+    Ok((restored, last.map_or(0, |backup| backup.revision)))
 }
 
-/// Flags that are left over from one disaster must not discard all later writes in the next one.
-fn check_not_repeated(
-    selected: &Manifest,
-    point: RestorePoint,
-    newest: &Manifest,
-) -> Result<(), String> {
+/// Whether the newest backup's cluster may have been restored from this point.
+fn is_repeated(selected: &Manifest, point: RestorePoint, newest: &Manifest) -> bool {
     let revision =
         if let RestorePoint::Revision(revision, _) = point { revision } else { selected.revision };
     let mut forks = newest.timeline().ancestors.iter();
-    let is_repeated = match selected.timeline().id {
+    match selected.timeline().id {
         Some(id) => forks.any(|fork| fork.parent == id && fork.revision == revision),
         None => selected.cluster_id() != newest.cluster_id(),
-    };
-    if !is_repeated {
-        return Ok(());
     }
-    Err(format!(
-        "backup {} was restored before, and --backup-target has later writes up to backup {}; to \
-         keep them, remove the --autopilot-restore-* flags; to discard them, restore with \
-         --autopilot-restore-from and another --backup-target",
-        selected.number, newest.number
-    ))
 }
 
 fn source(target: &BackupConfig, config: &RestoreConfig) -> BackupConfig {

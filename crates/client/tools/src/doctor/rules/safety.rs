@@ -185,7 +185,7 @@ fn scheduled_backup(schedule: BackupSchedule, report: &mut Report) {
     };
     let failures = format!("the members report {}", counted(schedule.failures, "failed attempt"));
     let advice = "check that each voter has --backup-target, and can write there; the events have \
-                  the errors";
+                  the errors, and say if a restored or forced cluster needs --new-cluster";
     report
         .findings
         .push(finding.because([state, failures]).mend(advice, "etcdctl autopilot events"));
