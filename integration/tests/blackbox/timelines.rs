@@ -4,7 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use harness::until;
-use integration::{Cluster, Etcdctl, Joining, Member, PATIENCE, Server, eventually, succeed};
+use integration::{
+    Cluster, Etcdctl, Joining, Member, PATIENCE, Release, Server, eventually, succeed,
+};
 
 use crate::doctor::Report;
 use crate::migration::put;
@@ -117,6 +119,65 @@ fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &st
     cluster.members[2].start();
     put(&cluster.members[2], "restored");
     cluster.check_same_data();
+}
+
+/// Kills a cluster, and restores its first members from one snapshot, each with a server's tool.
+fn restored_by(servers: &[&Server]) -> Cluster {
+    let mut cluster = start(&[]);
+    let (file, listing) = (cluster.path().join("snapshot"), cluster.listing());
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
+    cluster.members.iter_mut().for_each(Member::kill);
+    for (member, server) in cluster.members.iter_mut().zip(servers) {
+        member.wipe();
+        succeed(&mut member.restore_command(&server.beside("etcdutl"), &file, &listing));
+    }
+    cluster
+}
+
+#[test]
+fn members_that_are_restored_by_two_releases_form_one_cluster() {
+    let former = Server::of_release(Release::V0_1_3);
+    for (first, last) in [([0, 1], 2), ([1, 2], 0)] {
+        let mut cluster = restored_by(&[Server::under_test(), &former, &former]);
+        cluster.start_these(&first);
+        first.iter().for_each(|at| wait_for_record(&cluster.members[*at]));
+        cluster.members[last].start();
+        for at in 0..3 {
+            cluster.make_leader(at);
+            put(&cluster.members[at], "restored");
+        }
+        cluster.check_same_data();
+    }
+}
+
+#[test]
+fn an_old_member_that_still_runs_does_not_stop_the_restored_ones() {
+    let mut cluster = restored_by(&[Server::under_test(), Server::under_test()]);
+    cluster.members[2].spawn();
+    cluster.members[2].wait_for_log(&["serving peer traffic"]);
+    cluster.start_these(&[0, 1]);
+    cluster.members[2].wait_for_log(&[FENCED]);
+    check_has(&cluster.members[0], "shared");
+}
+
+#[test]
+fn an_interrupted_force_must_be_repeated() {
+    let mut cluster = start(&[]);
+    cluster.members.iter_mut().for_each(Member::kill);
+    let member = &mut cluster.members[0];
+    // This makes the last step of the force fail.
+    let obstacle = member.data_dir.join(RECORD).with_added_extension("tmp");
+    fs::create_dir(&obstacle).unwrap();
+    member.add_flag(FORCE.into());
+    member.fail_to_start(&["cannot write"]);
+    fs::remove_dir(obstacle).unwrap();
+    member.remove_flags(FORCE);
+    member.fail_to_start(&["--force-new-cluster was interrupted"]);
+    force(member);
+    member.remove_flags(FORCE);
+    member.restart();
+    check_has(member, "shared");
 }
 
 #[test]

@@ -35,6 +35,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let settings = &mut config.cluster.autopilot;
     (settings.is_on, settings.machine_dir, settings.backups) = (false, None, None);
     config.initial_cluster_token = pki::new_secret();
+    config.cluster.force_has_more_steps = true;
     launch::stop_unit(site)?;
     site::bind(&credential)?;
     let member = Member::start(config.clone()).await.map_err(|error| error.to_string())?;
@@ -48,6 +49,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         Ok(())
     });
     invited.await.map_err(|status| status.message().to_owned())?;
+    pilot.finish_force()?;
     if member.handle().published().timeline().is_unknown() {
         eprintln!(
             "Warning: this cluster has not run `etcdctl upgrade finish`, so other machines that \

@@ -89,7 +89,8 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     if site.configuration().exists() && !is_resumed && is_done {
         return site.report_set_up();
     }
-    if !is_resumed {
+    // An interrupted restore can leave a log in `--wal-dir`.
+    if !is_resumed || !target.is_empty() && !site.data_dir.join("member").exists() {
         site.check_no_data()?;
     }
     let (credential, mut shared) = (site.credential(None)?, site.shared());

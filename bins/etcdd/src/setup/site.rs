@@ -283,7 +283,11 @@ pub(super) fn say(text: &str) -> Result<(), String> {
 /// A path must not depend on the directory in which the member is started later.
 pub(super) fn absolute_target(target: &str) -> Result<String, String> {
     let is_path = !target.is_empty() && !target.contains("://");
-    Ok(if is_path { absolute(target)?.display().to_string() } else { target.to_owned() })
+    Ok(if is_path {
+        absolute(target)?.display().to_string()
+    } else {
+        target.trim_end_matches('/').to_owned()
+    })
 }
 
 fn absolute(path: impl Into<PathBuf>) -> Result<PathBuf, String> {

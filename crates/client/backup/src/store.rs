@@ -288,6 +288,9 @@ fn pending(directory: &Path, name: &str) -> Result<PendingFile, Error> {
 }
 
 fn undecrypted(backup: &Manifest, error: &std::io::Error) -> Error {
+    if error.raw_os_error().is_some() {
+        return Error(format!("could not copy backup {}: {error}", backup.number));
+    }
     // A key that resists quantum computers has 2,000 characters.
     let recipients: Vec<_> = backup.recipients().iter().map(|key| format!("{key:.62}")).collect();
     Error(format!("backup {} is encrypted to {}: {error}", backup.number, recipients.join(", ")))

@@ -84,6 +84,10 @@ impl Timeline {
             return TimelineRelation::Unknown;
         }
         match self.common_ancestor(other) {
+            // The tools of etcd and of older releases restore a snapshot without its ancestors.
+            None if lacks_id && (self.ancestors.is_empty() || other.ancestors.is_empty()) => {
+                TimelineRelation::Unknown
+            }
             None => TimelineRelation::Unrelated,
             common if common == self.id && common == other.id => TimelineRelation::Same,
             common if common == self.id => TimelineRelation::Ancestor,
@@ -242,7 +246,8 @@ mod tests {
             ("b,a@5", "c,a@5", Diverged),
             (",a@5+0", ",a@6+0", Diverged),
             ("a", "b", Unrelated),
-            (",a@5+0", "b", Unrelated),
+            (",a@5+0", "c,b@5", Unrelated),
+            (",a@5+0", "b", Unknown),
             (",a@5+0", "b,a@5+0", Unknown),
             ("", "a", Unknown),
             ("", "", Unknown),

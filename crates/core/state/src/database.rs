@@ -37,7 +37,7 @@ pub use self::open::{OpenState, dump_open, stream_open, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
 use crate::records::limits::Limits;
-use crate::records::{registry, timeline};
+use crate::records::registry;
 use crate::tables::{ALARMS, AUTH, AUTH_ROLES, AUTH_USERS, LEASES};
 pub use mvcc::Stored;
 
@@ -135,7 +135,7 @@ pub fn dump<E>(
             Origin::Limits => published.limits.is_empty(),
             Origin::Registry => published.registry.for_snapshot().is_none(),
             Origin::V2 => !published.v2.is_used,
-            _ if name == TIMELINE => published.level < Level::TIMELINES,
+            _ if name == TIMELINE => published.saved_timeline().is_none(),
             Origin::Table(_) | Origin::Versions | Origin::Computed(_) => false,
         };
         if is_unused {
@@ -159,9 +159,6 @@ pub fn dump<E>(
 ///
 /// A fault of the engine.
 pub fn needed_level(view: &dyn View) -> Result<Level, Fault> {
-    if !timeline::open(view)?.is_unknown() {
-        return Ok(Level::TIMELINES);
-    }
     if registry::open(view)?.version > 0 {
         return Ok(Level::REGISTRY);
     }

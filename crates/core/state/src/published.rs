@@ -166,6 +166,14 @@ impl Published {
         &self.timeline
     }
 
+    /// The timeline for snapshots and backups. A provisional one may still be dropped, so it counts
+    /// only if it shows that the cluster is a fork.
+    #[must_use]
+    pub fn saved_timeline(&self) -> Option<&Timeline> {
+        let counts = self.level >= Level::TIMELINES || !self.timeline.ancestors.is_empty();
+        counts.then_some(&self.timeline)
+    }
+
     /// The timeline to which a member restricts its peers. A member that replays the entries from
     /// before it was added has none, because the cluster may have dropped that timeline since.
     #[must_use]

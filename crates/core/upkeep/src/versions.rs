@@ -59,7 +59,7 @@ pub(crate) fn version_command(
 
 /// Whether the cluster has a timeline although it has not reached the level for it.
 fn is_provisional(state: &Published) -> bool {
-    state.level < Level::TIMELINES && state.timeline().id.is_some()
+    state.level < Level::TIMELINES && !state.timeline().is_unknown()
 }
 
 /// The present version and level, if they must be set again to add or drop a provisional timeline.
@@ -67,7 +67,7 @@ fn is_provisional(state: &Published) -> bool {
 fn repeated(state: &Published, wants_timeline: bool) -> Option<Common> {
     let is_needed = (Level(1)..Level::TIMELINES).contains(&state.level)
         && state.open_version().is_none()
-        && wants_timeline != is_provisional(state);
+        && wants_timeline != state.timeline().id.is_some();
     is_needed.then_some(Common { version: state.cluster_version?, level: state.level })
 }
 
@@ -188,6 +188,9 @@ impl Agreement {
         }
         self.timeline = facts.state.timeline().id.or(self.timeline);
         let may_raise = self.may_raise(io.now, facts);
+        // A later leader draws no ID while a member is down, because that may have a dropped one.
+        let is_first =
+            facts.state.cluster_version.is_none() || may_raise && self.restored != Restored::No;
         self.phase = match &mut self.phase {
             AgreementPhase::Following => {
                 // A leader that is not ready may not have applied the present version and level.
@@ -222,7 +225,7 @@ impl Agreement {
                 };
                 // An older member ignores a timeline, and might propose another after its upgrade.
                 let known = levels.keys().filter_map(|id| level(&levels, *id));
-                let wants_timeline = (may_raise || is_provisional(&facts.state))
+                let wants_timeline = (is_first || is_provisional(&facts.state))
                     && known.min() >= Some(Level::TIMELINES);
                 // A member that was added during this round has not answered.
                 let agreed = facts.state.agreed(&Vec::from_iter(facts.members().map(supported)));

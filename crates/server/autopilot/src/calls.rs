@@ -213,8 +213,7 @@ impl Autopilot for Pilot {
         let mut peer_urls = self.config.advertise_peer_urls.to_strings();
         peer_urls.extend(others.flat_map(|member| member.peer_urls.clone()));
         peer_urls.sort();
-        // Below this level, the cluster may still drop its timeline.
-        let timeline = (state.level >= Level::TIMELINES).then(|| state.timeline().to_string());
+        let timeline = state.saved_timeline().map(ToString::to_string);
         let registry = state.registry();
         Ok(message!(pb::BackupFactsResponse {
             timeline: timeline.unwrap_or_default(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use config::Config;
+use datadir::RecoveryFiles;
 use futures_util::future::join_all;
 use host::Handle;
 use parking_lot::Mutex;
@@ -56,6 +57,16 @@ impl Pilot {
         let run =
             MemberRun { id: pki::new_secret(), began: Instant::now(), conflicts, registry_timer };
         Self { handle: handle.clone(), config: Arc::new(config.clone()), run: Arc::new(run) }
+    }
+
+    /// Records that a force with [more steps](config::ClusterConfig::force_has_more_steps) is done.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn finish_force(&self) -> Result<(), String> {
+        let files = RecoveryFiles::at(&self.config.data_dir);
+        files.set_force_token(None).map_err(|error| error.to_string())
     }
 
     /// For how long this member has known this version of the registry.

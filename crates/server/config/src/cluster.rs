@@ -43,6 +43,8 @@ pub struct ClusterConfig {
     pub force_new: bool,
     /// `--force-new-cluster-again`
     pub force_again: String,
+    /// Whether the force counts as interrupted until `etcdd join` has finished its own steps.
+    pub force_has_more_steps: bool,
     /// `--corrupt-check-time`; `None` disables the check.
     pub corrupt_check_interval: Option<Duration>,
     /// The feature gate `CompactHashCheck`.
@@ -98,6 +100,7 @@ impl ClusterConfig {
             enable_console: settings.bool("enable-console"),
             enable_v2: settings.bool("enable-v2"),
             force_new: settings.bool("force-new-cluster"),
+            force_has_more_steps: false,
             force_again: settings.text("force-new-cluster-again").to_owned(),
             corrupt_check_interval: interval(settings, "corrupt-check-time")?,
             compact_hash_check: settings.gates().is_on("CompactHashCheck"),

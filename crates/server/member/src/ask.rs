@@ -11,6 +11,7 @@ use hyper::{Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use lifecycle::survey::{Finding, Surveyed};
 use lifecycle::{Membership, Notice};
+use recovery::Timeline;
 use recovery::fencing::TimelineReport;
 use state::Member;
 use tls::http1::Connection;
@@ -110,11 +111,23 @@ pub(crate) async fn membership(urls: &[Url], reach: &Reach<'_>) -> Option<Member
     None
 }
 
-/// The list of members that this one has; `None` if it does not answer, or has no list yet.
-pub(crate) async fn list_of(member: &Member, reach: &Reach<'_>) -> Option<Membership> {
+/// The list of members that this one has; `None` if it does not answer, has no list yet, or is
+/// a leaderless remnant from before the restore that began the timeline `own`.
+pub(crate) async fn list_of(
+    member: &Member,
+    own: &Timeline,
+    reach: &Reach<'_>,
+) -> Option<Membership> {
     for url in member.peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
         match members_of(&url, reach).await {
-            Ok(found) => return Some(found).filter(|found| !found.members.is_empty()),
+            Ok(found) => {
+                let is_other = |peer: TimelineReport| {
+                    !peer.has_leader && own.compare(&peer.timeline).is_fork()
+                };
+                let is_former = !own.ancestors.is_empty()
+                    && timeline_at(&url.to_string(), reach).await.is_some_and(is_other);
+                return Some(found).filter(|found| !found.members.is_empty() && !is_former);
+            }
             Err(error) => tracing::debug!("error" = error, "failed to get cluster response"),
         }
     }

@@ -2,23 +2,40 @@
 
 use config::{Config, Error};
 use datadir::{ChosenStores, DataDir, RecoveryFiles, random_id};
+use host::Handle;
 use recovery::force::{ForceDecision, ForceRequest};
-use tracing::warn;
+use tracing::{info, warn};
+use units::Index;
+
+/// Is stored instead of a token while a force changes the data. Such data may have lost its peers
+/// without having left their timeline.
+pub(crate) const UNFINISHED: &str = "unfinished";
+
+const INTERRUPTED: &str = "--force-new-cluster was interrupted; repeat that command, or move the \
+    data directory away, and add this member to the former cluster again";
 
 /// Clears the flag unless it acts in this start. Returns what to store once the member runs: a
 /// token, and the peer URLs for which it is valid.
 pub(crate) fn settle(config: &mut Config, stores: &ChosenStores) -> Result<Option<String>, Error> {
-    if !config.cluster.force_new || !stores.log.is_durable() {
+    if !stores.log.is_durable() {
         return Ok(None);
     }
     let files = RecoveryFiles::at(&config.data_dir);
     let (stored, urls) = (files.force_token()?, config.advertise_peer_urls.to_strings().join(","));
+    // The inspection fails for a directory of etcd. The start reports any other cause.
+    let contents = || DataDir::at(&config.site(), stores).inspect(stores);
+    let has_data = || !contents().is_ok_and(|it| !it.has_engine || !it.has_log);
+    if !config.cluster.force_new {
+        let is_interrupted = stored.as_deref() == Some(UNFINISHED) && has_data();
+        return if is_interrupted { Err(Error::DataDir(INTERRUPTED.into())) } else { Ok(None) };
+    }
+    if config.cluster.force_has_more_steps {
+        return Ok(Some(UNFINISHED.into()));
+    }
     let (stored_token, stored_urls) = stored.as_deref().and_then(|it| it.split_once(' ')).unzip();
     let again = format!("--force-new-cluster-again={}", stored_token.unwrap_or_default());
-    // The inspection fails for a directory of etcd. The start reports any other cause.
-    let contents = DataDir::at(&config.site(), stores).inspect(stores);
     let request = ForceRequest {
-        has_data: !contents.is_ok_and(|it| !it.has_engine || !it.has_log),
+        has_data: has_data(),
         stored_token,
         given_token: &config.cluster.force_again,
     };
@@ -51,4 +68,15 @@ pub(crate) fn settle(config: &mut Config, stores: &ChosenStores) -> Result<Optio
     }
     // The letter keeps YAML from reading the token as a number.
     Ok(Some(format!("t{:x} {urls}", random_id() >> 32)))
+}
+
+/// Logs etcd's line. A script may stop the member as soon as it appears.
+pub(crate) fn log_finished(handle: &Handle, former_commit: Index) {
+    info!(
+        "cluster-id" = %handle.identity().cluster,
+        "local-member-id" = %handle.identity().node,
+        "wal-commit-index" = former_commit.0,
+        "commit-index" = handle.published().applied.index.0,
+        "forcing restart member"
+    );
 }

@@ -386,11 +386,17 @@ impl Plan {
         let consensus: MakeConsensus =
             Box::new(move |now, config, start| consensus.make(now, config, start, cluster));
         let runtime = Runtime::current();
+        let former_commit = log.hard_state.commit;
         let parts = Parts { log, backend, consensus, transport, inbox, space, runtime };
         // As in etcd, the flag has no effect on a member without data.
         let force_new_cluster = self.config.cluster.force_new && is_restarted;
         let (usual, mut resources) = (self.host_config(), self.resources.clone());
         resources.distrusts_peers = distrusts_peers;
+        let files = self.recovery_files();
+        let former_token = files.force_token()?;
+        if force_new_cluster {
+            files.set_force_token(Some(force::UNFINISHED))?;
+        }
         let handle = if let Some(journaling) = self.journaling() {
             let config = host::Config { trim: JOURNAL_TRIM, ..usual };
             host::start_journaled(parts, config, resources, journaling)
@@ -401,6 +407,14 @@ impl Plan {
             let config = host::Config { force_new_cluster, scratch: Some(self.scratch()), ..usual };
             host::start_with(parts, config, peers, resources)
         };
+        if force_new_cluster
+            && let Err(
+                StopReason::Unfit(_) | StopReason::LogAndEngineMismatch(_) | StopReason::Removed,
+            ) = handle
+        {
+            // These refusals leave no force half done.
+            files.set_force_token(former_token.as_deref())?;
+        }
         let handle = handle.map_err(|reason| match reason {
             StopReason::LogAndEngineMismatch(what) => {
                 let (log, engine) = (self.data.log.display(), self.data.engine.display());
@@ -412,7 +426,6 @@ impl Plan {
             }
             reason => Failure::Stopped(reason),
         })?;
-        let files = self.recovery_files();
         // Only the finished recovery makes the forgotten promises of an outdated log harmless.
         if force_new_cluster {
             self.data.clear_outdated()?;
@@ -422,6 +435,9 @@ impl Plan {
         }
         if files.force_token()? != self.force_token {
             files.set_force_token(self.force_token.as_deref())?;
+        }
+        if force_new_cluster {
+            force::log_finished(&handle, former_commit);
         }
         Ok((handle, carried))
     }

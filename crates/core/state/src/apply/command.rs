@@ -205,7 +205,7 @@ impl Work<'_> {
     fn adopt_timeline(&mut self, command: &Command) {
         let proposed = timeline::proposed_by(command).filter(|_| self.open_version.is_none());
         let Some(proposed) = proposed else {
-            if self.level < Level::TIMELINES {
+            if self.level < Level::TIMELINES && self.timeline.id.is_some() {
                 self.drop_timeline();
             }
             return;

@@ -133,7 +133,8 @@ pub async fn restore(
         restore.bump += age_s * BUMP_PER_SECOND + (newest - revision).max(0).unsigned_abs();
         let written = restore.run_in_place(&stores, &mut |step| report(step.to_string()));
         written.map_err(|error| error.to_string())?;
-        fs::rename(restore.data_dir.join("member"), root.join("member"))
+        fs::remove_file(&restore.snapshot)
+            .and_then(|()| fs::rename(restore.data_dir.join("member"), root.join("member")))
             .and_then(|()| home::sync_names(&root))
             .and_then(|()| fs::remove_dir_all(&scratch))
             .map_err(|error| {

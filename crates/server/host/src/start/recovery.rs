@@ -15,7 +15,6 @@ use node::encode_change;
 use raftlog::{Opened, ReadError, TermRun};
 use recovery::{ForkCause, TimelineId};
 use state::{CommonVersion, Machine, MemberChange, Members, Published, foresee, with_timeline};
-use tracing::info;
 use units::{Entry, EntryKind, HardState, Index, Position, Term, Time};
 
 use crate::config::Config;
@@ -44,16 +43,8 @@ pub(crate) fn force_new_cluster(
     let promotion = member.is_learner.then_some(MemberChange::Promote { id: own });
     let others = members.current.keys().filter(|id| **id != own);
     let changes = promotion.into_iter().chain(others.map(|id| MemberChange::Remove { id: *id }));
-    let former_commit = opened.hard_state.commit;
     let changes = changes.map(|it| (EntryKind::ConfChange, encode_change(&it.to_conf_change(0))));
     commit(opened, kept, changes)?;
-    info!(
-        "cluster-id" = %opened.identity.cluster,
-        "local-member-id" = %own,
-        "wal-commit-index" = former_commit.0,
-        "commit-index" = opened.hard_state.commit.0,
-        "forcing restart member"
-    );
     // This happens before the node starts, so that it never follows a leader of the old cluster.
     apply_all(opened, machine, config)?;
     // The fork point is known only after the last entry.

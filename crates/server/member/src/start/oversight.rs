@@ -27,8 +27,8 @@ pub(super) async fn run(mut machine: Oversight, plan: Arc<Plan>, handle: Handle)
                 drop(lost.expect("the handle keeps the sender"));
             }
             Effect::AskMembers(members) => {
-                let reach = plan.reach();
-                let lists = join_all(members.iter().map(|member| ask::list_of(member, &reach)));
+                let (reach, own) = (plan.reach(), handle.peek(|it| Arc::clone(it.timeline())));
+                let lists = join_all(members.iter().map(|it| ask::list_of(it, &own, &reach)));
                 let lists = members.iter().zip(lists.await);
                 let lists = lists.filter_map(|(member, list)| Some((NodeId(member.id), list?)));
                 event = Event::Listed(lists.collect(), view(&handle));

@@ -49,16 +49,18 @@ fn describe(side: &TimelineSide, other: &Timeline) -> String {
     let TimelineSide { timeline, urls, revision, has_leader } = side;
     let origin = match timeline.compare(other) {
         TimelineRelation::Ancestor => "the original",
-        TimelineRelation::Unrelated => "bootstrapped separately",
+        TimelineRelation::Unrelated => "no common ancestor",
         _ => "restored or forced",
     };
-    let since = timeline.fork_point(other).map(|at| format!(" since the fork at revision {at}"));
+    let writes = counted(timeline.writes_since_fork(other, *revision), "write");
+    let extent = match timeline.fork_point(other) {
+        Some(at) => format!("has {writes} since the fork at revision {at}"),
+        None => format!("is at revision {revision}, which a restore may have raised"),
+    };
     format!(
-        "timeline {} ({origin}) at {} {}, and has {}{}",
+        "timeline {} ({origin}) at {} {}, and {extent}",
         timeline.id.map_or("without an ID".to_owned(), |id| id.to_string()),
         Vec::from_iter(urls.iter().cloned()).join(", "),
         if *has_leader { "accepts writes" } else { "has no leader" },
-        counted(timeline.writes_since_fork(other, *revision), "write"),
-        since.unwrap_or_default()
     )
 }
