@@ -41,7 +41,7 @@ fn etcd_and_etcdd_found_an_open_cluster_in_any_order() {
 
 #[test]
 fn a_cluster_that_is_founded_with_etcd_gets_its_version_while_etcdd_leads() {
-    for (release, version) in [("3.4.23", "3.4.0"), ("3.6", "3.6.0")] {
+    for (release, version) in [("3.4.23", "3.4"), ("3.6", "3.6")] {
         let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
         let etcd = &mut cluster.members[1];
         etcd.replace_program(&Server::at(Tools::installed().etcd(release)));
@@ -50,10 +50,9 @@ fn a_cluster_that_is_founded_with_etcd_gets_its_version_while_etcdd_leads() {
         etcd.spawn();
         etcd.wait_for_log(&["serving peer traffic"]);
         cluster.members[0].start();
-        eventually(PATIENCE, "the version", || match cluster.members[1].client().page("version") {
-            Ok((_, page)) if page.contains(&format!(r#""etcdcluster":"{version}""#)) => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
+        // etcd serves no clients for two election timeouts if its first proposal is lost.
+        let version = format!(r#""cluster-version":"{version}""#);
+        cluster.members[1].wait_for_log(&["enabled capabilities for version", &version]);
     }
 }
 

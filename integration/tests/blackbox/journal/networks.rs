@@ -17,7 +17,9 @@ fn the_others_serve_if_the_peer_url_of_the_leader_stops_answering() {
     member.add_flag(format!("--listen-peer-urls=http://{inner}"));
     let outer = member.peer_url.trim_start_matches("http://").to_owned();
     let relay = Relay::gateway_at(&outer, Server::under_test(), &[inner], &[]);
-    cluster.start_all();
+    // The gateway avoids an endpoint for a minute after a refused connection.
+    cluster.start_these(&[0]);
+    cluster.start_these(&[1, 2]);
     cluster.make_leader(0);
     drop(relay);
     put(&cluster.members[1], "afterwards");
