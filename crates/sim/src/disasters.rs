@@ -131,6 +131,14 @@ pub(crate) fn run(
 
 impl DisasterRun<'_> {
     fn start(&mut self, at: usize) -> Result<(), Violation> {
+        if let Some(disk) = &mut self.hosts[at].disk {
+            disk.record = disk.record.clone().reloaded();
+            self.look_around(at)?;
+            if self.disk(at).record.fence().is_some() {
+                return Ok(());
+            }
+            ensure!(!self.disk(at).must_stay_out, "machine {at} starts despite its successor");
+        }
         let host = &self.hosts[at];
         let stored_token = host.disk.as_ref().and_then(|disk| disk.force_token.as_deref());
         let request = ForceRequest { has_data: host.disk.is_some(), stored_token, given_token: "" };
@@ -141,13 +149,9 @@ impl DisasterRun<'_> {
         } else if host.disk.is_none() {
             self.join(at);
         }
-        let Some(disk) = &mut self.hosts[at].disk else { return Ok(()) };
-        disk.record = disk.record.clone().reloaded();
-        self.look_around(at)?;
-        if self.disk(at).record.fence().is_some() {
+        if self.hosts[at].disk.is_none() {
             return Ok(());
         }
-        ensure!(!self.disk(at).must_stay_out, "machine {at} starts although it has a successor");
         let (run, host) = (self.random.next(), &mut self.hosts[at]);
         host.process = Some(MemberProcess { run, ..MemberProcess::default() });
         host.is_force_wanted = false;
@@ -162,7 +166,7 @@ impl DisasterRun<'_> {
         (disk.history, disk.timeline) = (history, timeline.or_id(TimelineId(history)));
         disk.removed.extend(std::mem::replace(&mut disk.voters, [at].into()));
         disk.removed.remove(&at);
-        (disk.must_stay_out, disk.was_led) = (false, true);
+        disk.was_led = true;
         disk.update_record(at);
     }
 

@@ -73,6 +73,9 @@ fn former_members_stay_out_across_restarts_until_they_are_unfenced() {
 
     cluster.members[0].kill();
     for member in &mut cluster.members[1..] {
+        member.add_flag(FORCE.into());
+        member.fail_to_start(&[FENCED]);
+        member.remove_flags(FORCE);
         member.fail_to_start(&[FENCED, "etcdutl unfence"]);
         let mut unfence = Command::new(Server::under_test().beside("etcdutl"));
         succeed(unfence.args(["unfence", "--data-dir"]).arg(&member.data_dir));
@@ -159,6 +162,30 @@ fn an_old_member_that_still_runs_does_not_stop_the_restored_ones() {
     cluster.start_these(&[0, 1]);
     cluster.members[2].wait_for_log(&[FENCED]);
     check_has(&cluster.members[0], "shared");
+}
+
+#[test]
+fn forced_data_of_release_0_1_3_does_not_remove_an_upgraded_majority() {
+    let mut cluster = Cluster::start_of(&Server::of_release(Release::V0_1_3), 3, &[]);
+    cluster.members.iter_mut().for_each(|it| drop(it.wait_for_log(&["updated command level"])));
+    put(&cluster.members[0], "shared");
+    for member in &mut cluster.members {
+        member.kill();
+        member.replace_program(Server::under_test());
+    }
+    let old = cluster.path().join("old");
+    copy(&cluster.members[0].data_dir, &old);
+    cluster.start_all();
+    eventually(PATIENCE, "the upgrade", || cluster.own_etcdctl().attempt(&["upgrade", "finish"]));
+    cluster.members.iter().for_each(wait_for_record);
+    cluster.make_leader(1);
+    cluster.members[0].kill();
+    copy(&old, &cluster.members[0].data_dir);
+    force(&mut cluster.members[0]);
+    for member in &mut cluster.members[1..] {
+        member.wait_for_log(&[CONFLICT]);
+        put(member, "original");
+    }
 }
 
 #[test]

@@ -52,8 +52,8 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     pilot.finish_force()?;
     if member.handle().published().timeline().is_unknown() {
         eprintln!(
-            "Warning: this cluster has not run `etcdctl upgrade finish`, so other machines that \
-             still run will set their data aside; stop them if they may have newer writes"
+            "Warning: this data is from before `etcdctl upgrade finish`, so other machines with \
+             such data will set it aside; stop them if they may have newer writes"
         );
     }
     member.stop().await.map_err(|error| error.to_string())?;

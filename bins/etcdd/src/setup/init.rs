@@ -237,6 +237,11 @@ async fn choose_authorities(
         Ok((url, greeting)) if greeting.has_quorum => Err(format!(
             "the cluster still works at {url}; use `etcdd join`, or stop all its members first"
         )),
+        // The command may be left over in a container's configuration.
+        Ok((url, _)) if source.is_some() && directory.file(RESTORED).exists() => Err(format!(
+            "this machine was restored before, and {url} still has data; use `etcdd join`, or \
+             stop that member first"
+        )),
         _ => Ok(authorities),
     }
 }
@@ -314,9 +319,10 @@ async fn register(
         }
         registry.names.clear();
         enrolment::register(registry, credential);
-        if let Some(Source { backup, .. }) = source {
+        if let Some(Source { backup, newest, .. }) = source {
             backup.history().clone_into(&mut registry.restored_from);
-            if !backup.recipients().is_empty() {
+            // The key of an earlier backup may have been retired since.
+            if let Some(backup) = [newest, backup].iter().find(|it| !it.recipients().is_empty()) {
                 registry.flags.insert("backup-encrypt-to".into(), backup.recipients().join(","));
             }
         }

@@ -123,6 +123,12 @@ impl<'a> Catalog<'a> {
         self.holds.contains(&number)
     }
 
+    /// Whether a hold has kept this backup, and retention has deleted the next ones.
+    fn is_before_gap(&self, number: u64) -> bool {
+        let next = self.numbers.range(number + 1..).next();
+        self.is_held_at(number + 1) && next.is_some_and(|next| *next > number + 1)
+    }
+
     pub(crate) async fn newest(&self) -> Result<Option<Manifest>, Error> {
         self.each(self.numbers.last().copied()).try_next().await
     }
@@ -196,8 +202,17 @@ impl<'a> Catalog<'a> {
         };
         let mut backups = newest_first(last);
         // The oldest backup with the revision has the users and leases that are closest to it.
-        let mut found = None;
+        let (mut found, mut later) = (None, None::<Manifest>);
         while let Some(backup) = backups.try_next().await? {
+            // Retention may have deleted the first backup of the newer history.
+            let is_other_history = later.replace(backup.clone()).is_some_and(|later| {
+                later.timeline().compare(backup.timeline()).differs()
+                    || self.is_before_gap(backup.number)
+                    || found.is_some() && self.is_held_at(later.number)
+            });
+            if is_other_history {
+                break;
+            }
             let is_last = backup.kind == BackupKind::NewHistory || backup.revision < revision;
             if (backup.oldest_revision..=backup.revision).contains(&revision)
                 && (found.is_none() || self.is_complete(&backup).await?)
@@ -226,6 +241,11 @@ impl<'a> Catalog<'a> {
         }
         failure.map_or(Ok(()), Err)?;
         match select_by_time(&Vec::from_iter(backups.iter().map(|backup| backup.time)), &time) {
+            Ok(Some(at)) if self.is_before_gap(backups[at].number) => Err(Error(format!(
+                "the backups of that time have expired, and backup {} may be of another history; \
+                 to restore it, select it by its number",
+                backups[at].number
+            ))),
             Ok(found) => Ok(found.map(|at| backups.swap_remove(at))),
             Err(candidates) => {
                 let lines = candidates.iter().take(CANDIDATES_MAX).map(|at| {

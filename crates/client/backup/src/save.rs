@@ -42,6 +42,8 @@ pub struct ScheduledSave {
     pub waited: (u64, Duration),
     /// Whether another timeline may still be saving to the target.
     pub is_contested: bool,
+    /// Whether the member has ever seen another timeline save there.
+    pub has_seen_rival: bool,
     /// Whether [`scrub`](crate::scrub()) has found damage in the newest chain.
     pub is_damaged: bool,
 }
@@ -208,15 +210,19 @@ impl Predecessor<'_> {
 
     async fn attempt(&self) -> Result<BackupAttempt<'_>, Error> {
         let (cluster, scheduled) = (&self.source.provenance, self.options.scheduled);
+        let newest = &self.previous.extension.provenance;
         Ok(BackupAttempt {
             cluster,
-            newest: &self.previous.extension.provenance,
+            newest,
             legacy: self.source.legacy_relation(self.previous),
             is_scheduled: scheduled.is_some(),
-            is_reserved: cluster.run != self.previous.extension.provenance.run
+            is_reserved: cluster.run != newest.run
                 && self.store.is_reserved(self.previous, &cluster.peer_urls).await?,
-            is_contested: scheduled
-                .is_some_and(|it| it.is_contested || it.waited.0 != self.previous.number),
+            is_contested: scheduled.is_some_and(|it| {
+                it.is_contested
+                    || it.has_seen_rival && !newest.has_displaced(&cluster.timeline)
+                    || it.waited.0 != self.previous.number
+            }),
         })
     }
 

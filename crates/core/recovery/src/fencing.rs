@@ -38,7 +38,7 @@ pub struct TimelineRecord {
     cluster: u64,
     /// The member's timeline.
     pub timeline: Timeline,
-    /// The peer URLs of the other voters.
+    /// The peer URLs of the other voters, and of the replicas in a cluster from `etcdd init`.
     pub voters: Vec<String>,
     /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still run.
     pub former_peers: Vec<String>,
@@ -74,7 +74,10 @@ impl TimelineRecord {
     pub fn conflicts_with(&self, url: &String, report: &TimelineReport) -> bool {
         let relation = self.timeline.compare(&report.timeline);
         let is_reused = self.former_peers.contains(url) && report.cluster != self.cluster;
-        relation.is_fork() || relation.differs() && !is_reused
+        let serves_apart = report.has_leader
+            && report.revision > 1
+            && !accepts_removal(&self.timeline, &report.timeline);
+        relation.is_fork() || (relation.differs() || serves_apart) && !is_reused
     }
 
     /// Fences the member if this URL is a voter's and runs a successor. Call this only for a
@@ -123,10 +126,12 @@ impl TimelineRecord {
 }
 
 /// Whether a member believes a peer that says that it was removed. `--force-new-cluster` removes
-/// all other members, but only on its own timeline.
+/// all other members, but only on its own timeline. Data from before the first timeline can be
+/// forced too, and then has none.
 #[must_use]
 pub fn accepts_removal(own: &Timeline, peer: &Timeline) -> bool {
-    !own.compare(peer).differs() || planted!(OtherTimelineRemoves)
+    let is_older = own.id.is_some() && peer.is_unknown();
+    !(own.compare(peer).differs() || is_older) || planted!(OtherTimelineRemoves)
 }
 
 #[cfg(test)]
@@ -140,6 +145,13 @@ mod tests {
         let report = TimelineReport { cluster: 1, timeline, revision: 9, has_leader: true };
         record.fence_if_superseded(&url.into(), &report);
         record.fence().is_some()
+    }
+
+    #[test]
+    fn a_peer_without_a_timeline_removes_only_members_without_one() {
+        let [known, unknown] = ["a", ""].map(|text| text.parse::<Timeline>().unwrap());
+        assert!(!accepts_removal(&known, &unknown));
+        assert!(accepts_removal(&unknown, &known) && accepts_removal(&unknown, &unknown));
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //!
 //! A fork is either a recovery or a copy, such as a restore drill. It takes the target over only if
 //! it runs at an address of the saved cluster, and that cluster has stopped saving. If the guess is
-//! wrong, the saved cluster takes the target back at its next backup.
+//! wrong, the saved cluster takes the target back as soon as the fork stops saving.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -88,8 +88,16 @@ pub enum BackupRefusal {
     #[error("the backup lists none of its addresses, so it may be a copy")]
     Elsewhere,
     /// The cluster may be a copy, and the original may be alive.
-    #[error("the original cluster may still be saving there")]
+    #[error("another cluster may still be saving there")]
     Contested,
+}
+
+impl Provenance {
+    /// Whether that timeline may take the target back.
+    #[must_use]
+    pub fn has_displaced(&self, other: &Timeline) -> bool {
+        other.id.is_some_and(|id| self.displaced.contains(&id))
+    }
 }
 
 impl BackupAttempt<'_> {
@@ -141,13 +149,13 @@ impl BackupAttempt<'_> {
     fn decide_fork(&self, relation: TimelineRelation) -> Succession {
         let Self { cluster, newest, .. } = self;
         let is_in_place = self.is_in_place();
-        let was_displaced = cluster.timeline.id.is_some_and(|id| newest.displaced.contains(&id));
-        if self.is_reserved || was_displaced && is_in_place {
+        let was_displaced = newest.has_displaced(&cluster.timeline);
+        if self.is_reserved {
             return Succession::Takeover(Vec::new());
         }
         let cause = cluster.timeline.ancestors.first().map(|fork| fork.cause);
         let may_guess = self.is_scheduled || cause == Some(ForkCause::Forced);
-        if relation == TimelineRelation::Ancestor || !may_guess {
+        if !was_displaced && (relation == TimelineRelation::Ancestor || !may_guess) {
             Succession::Refuse(BackupRefusal::OtherHistory)
         } else if !is_in_place && !planted!(CopyTakesBackups) {
             Succession::Refuse(BackupRefusal::Elsewhere)
@@ -155,6 +163,7 @@ impl BackupAttempt<'_> {
             Succession::Refuse(BackupRefusal::Contested)
         } else {
             let displaced = newest.timeline.id.iter().chain(&newest.displaced);
+            let displaced = displaced.filter(|id| Some(**id) != cluster.timeline.id);
             Succession::Takeover(displaced.take(ANCESTORS_MAX).copied().collect())
         }
     }
@@ -207,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_original_cluster_keeps_its_target_or_takes_it_back() {
+    fn a_cluster_keeps_its_target_for_as_long_as_it_saves() {
         let original = at("here", "a");
         let copy = Provenance { displaced: vec![TimelineId(0xa)], ..at("here", "b,a@5+0") };
         let contested = |cluster, newest| {
@@ -215,6 +224,8 @@ mod tests {
                 .decide(Continuity::Differs)
         };
         assert_eq!(contested(&copy, &original), Refuse(Contested));
-        assert_eq!(contested(&original, &copy), Takeover(vec![]));
+        assert_eq!(contested(&original, &copy), Refuse(Contested));
+        let later = attempt(&original, &copy).decide(Continuity::Differs);
+        assert_eq!(later, Takeover(vec![TimelineId(0xb)]));
     }
 }

@@ -1,5 +1,6 @@
 //! Shows the member's timeline to its peers, and conflicting timelines to operators.
 
+use config::Config;
 use futures_util::future::join_all;
 use host::Handle;
 use metrics::Page;
@@ -17,10 +18,13 @@ use crate::pilot::Pilot;
 /// The endpoint of the peer port that returns a [`TimelineReport`] as JSON.
 pub const PATH: &str = "/timeline";
 
-/// Copies the member's timeline and the other voters into its record.
-pub fn update_record(handle: &Handle, record: &mut TimelineRecord) {
+/// Copies the member's timeline and the other voters into its record. Replicas from `etcdd init`
+/// count as voters, because a recovery can begin on any such machine.
+pub fn update_record(handle: &Handle, config: &Config, record: &mut TimelineRecord) {
     let (state, own) = (handle.published(), handle.identity());
-    let voters = state.members.current.values().filter(|it| !it.is_learner && it.id != own.node.0);
+    let others = state.members.current.values().filter(|it| it.id != own.node.0);
+    let voters =
+        others.filter(|it| !it.is_learner || config.cluster.autopilot.machine_dir.is_some());
     let urls = voters.flat_map(|voter| voter.peer_urls.clone()).collect();
     record.update(own.cluster.0, state.timeline(), urls);
 }

@@ -1,7 +1,7 @@
 //! Keeps a cluster apart from one that was restored from it. Both have the same authorities and
 //! addresses, so clients would scatter their writes over them.
 //!
-//! Timelines do not cover a backup from before the first timeline, or a restore on a replica.
+//! Timelines do not cover a backup from before the first timeline.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use config::Config;
 use datadir::RecoveryFiles;
 use futures_util::future::join_all;
 use pki::MachineDir;
+use recovery::fencing::TimelineRecord;
 use recovery::{Timeline, TimelineId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -44,7 +45,10 @@ pub(crate) struct Lineage {
 }
 
 /// The peer URL and the timeline of a known machine whose cluster was restored from this member's.
-pub async fn find_restored(config: &Config) -> Option<(String, TimelineId)> {
+pub async fn find_restored(
+    config: &Config,
+    record: &TimelineRecord,
+) -> Option<(String, TimelineId)> {
     let directory = MachineDir(config.cluster.autopilot.machine_dir.clone()?);
     let own = Lineage::read(&config.data_dir)?;
     let succeeds = |(_, other): &(String, Lineage)| {
@@ -52,7 +56,10 @@ pub async fn find_restored(config: &Config) -> Option<(String, TimelineId)> {
             && [&own.history, &own.cluster].contains(&&other.restored_from)
     };
     // A member with data starts without this list, and writes it again.
-    let others = other_clusters(&directory, &own, &directory.peers().unwrap_or_default()).await;
+    let mut peers = directory.peers().unwrap_or_default();
+    // The list also has former members, and a drill may run on one of them.
+    peers.retain(|url| record.timeline.is_unknown() || record.voters.contains(&url.to_string()));
+    let others = other_clusters(&directory, &own, &peers).await;
     let (url, other) = others.into_iter().find(succeeds)?;
     // Release 0.1.3 has no timelines, but it gives each restored cluster a random ID.
     Some((url, other.timeline.or(other.cluster.parse().ok())?))

@@ -430,7 +430,7 @@ impl Plan {
         if force_new_cluster {
             self.data.clear_outdated()?;
             let mut record = files.timeline()?;
-            conflicts::update_record(&handle, &mut record);
+            conflicts::update_record(&handle, &self.config, &mut record);
             files.set_timeline(&record)?;
         }
         if files.force_token()? != self.force_token {

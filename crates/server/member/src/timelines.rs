@@ -23,17 +23,18 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// for two split votes.
 const LEADERLESS_MAX: u32 = 6;
 
-/// Refuses the start of a member that is fenced, or that finds a successor now.
+/// Refuses the start of a member that is fenced, or that finds a successor now. This includes a
+/// start with `--force-new-cluster`, because that flag may be set for all members.
 pub(crate) async fn check_start(plan: &Arc<Plan>) -> Result<(), Error> {
     // The start reports a directory that cannot be inspected.
     let has_log = || plan.data.inspect(&plan.chosen.stores).is_ok_and(|contents| contents.has_log);
     let mut record = plan.recovery_files().timeline()?;
-    if plan.config.cluster.force_new || !has_log() {
+    if !has_log() {
         return Ok(());
     }
     if record.fence().is_none() {
         let search = find_conflicts(plan, &record, record.voters.clone());
-        let (found, restored) = tokio::join!(search, lineage::find_restored(&plan.config));
+        let (found, restored) = tokio::join!(search, lineage::find_restored(&plan.config, &record));
         restored.iter().for_each(|(url, successor)| record.fence_by(url, *successor));
         for (url, report) in found {
             conflicts::log(&record.timeline, &url, &report);
@@ -72,7 +73,7 @@ pub(crate) async fn monitor(
     loop {
         // Until it has a leader, the member may still be applying the entry with its timeline.
         if pilot.is_led() || handle.peek(|state| !state.timeline().is_unknown()) {
-            conflicts::update_record(&handle, &mut record);
+            conflicts::update_record(&handle, &plan.config, &mut record);
         }
         if record != stored && store(&plan, &record).await {
             stored.clone_from(&record);
@@ -110,7 +111,8 @@ pub(crate) async fn verify_removals(
         let (own, members) = handle.peek(|it| (Arc::clone(it.timeline()), Arc::clone(&it.members)));
         let peers = peers.iter().filter_map(|id| members.current.get(id));
         let urls = Vec::from_iter(peers.flat_map(|peer| peer.peer_urls.clone()));
-        let reports = dial(&plan, urls).await;
+        let mut reports = dial(&plan, urls).await;
+        reports.retain(|(_, report)| !report.timeline.is_unknown());
         let is_removed = if reports.is_empty() {
             // The peer may have exited. After a wrong guess, a member without a quorum can simply
             // start again. With the autopilot it could not, so that asks all machines instead.
@@ -160,9 +162,11 @@ async fn store(plan: &Arc<Plan>, record: &TimelineRecord) -> bool {
 
 fn explain(plan: &Plan, fence: &SuccessorFound) -> String {
     let flag = format!("--data-dir {}", shell_word(&plan.config.data_dir));
+    let log = plan.config.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_word(path)));
+    let log = String::from_iter(log);
     format!(
         "{fence}; to join that timeline, save this member's data with `etcdutl snapshot save \
-         {flag} FILE`, move the directory away, and add the member again; to keep this timeline, \
+         {flag}{log} FILE`, move the data away, and add the member again; to keep this timeline, \
          stop the other one, and run `etcdutl unfence {flag}`"
     )
 }

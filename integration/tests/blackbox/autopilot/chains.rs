@@ -99,6 +99,24 @@ fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
 }
 
 #[test]
+fn pruning_does_not_make_a_revision_or_a_time_select_the_abandoned_history() {
+    let mut cluster = Cluster::start(1);
+    wait_for_timeline(&mut cluster);
+    let etcdctl = cluster.own_etcdctl().patient();
+    let [target, file] =
+        ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
+    let save = ["backup", "save", &target, "--full", "--keep=1"];
+    roll_back(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
+    force(&mut cluster.members[0]);
+    (0..2).for_each(|_| drop(etcdctl.run(&["put", "filler", "current"])));
+    let time = format!("--time={}", etcdctl.json(&save[..3])["time"].as_str().unwrap());
+    assert!(etcdctl.run(&save).contains("Deleted backups: 1"));
+    let restore = |point| etcdctl.attempt(&["backup", "restore", &target, &file, point]);
+    assert!(restore(&time).unwrap_err().contains("have expired"));
+    assert!(restore("--rev=3").unwrap().contains("from backup 3"));
+}
+
+#[test]
 fn a_clock_that_is_ten_days_ahead_deletes_nothing() {
     let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();

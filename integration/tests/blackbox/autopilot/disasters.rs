@@ -219,13 +219,15 @@ fn a_restore_on_a_replica_fences_the_voter_until_it_is_unfenced() {
     b.spawn(&["join", &token]);
     wait_for_roles(&a.etcdctl(), "a", "b");
     a.etcdctl().run(&["backup", "save", target, "--encrypt-to", RECIPIENT]);
-    let note = a.file("data/member/lineage.json");
-    until("the history", || {
-        fs::read_to_string(&note).is_ok_and(|it| !it.contains(r#""history":"""#))
-    });
+    let record = a.file("data/member/timeline.json");
+    until("the replica's URL", || fs::read_to_string(&record).is_ok_and(|it| it.contains("https")));
     (a.process, b.process) = (None, None);
-    fs::remove_dir_all(b.file("data")).unwrap();
-    b.init(&["--restore", target, "--identity-file", &key]);
+    for _ in ["a child", "a grandchild"] {
+        b.process = None;
+        fs::remove_dir_all(b.file("data")).unwrap();
+        b.init(&["--restore", target, "--identity-file", &key]);
+        b.wait_for("saved a backup");
+    }
     for _ in ["while b runs", "while it is down"] {
         a.spawn(&["join"]).wait_for(FENCED);
         b.process = None;

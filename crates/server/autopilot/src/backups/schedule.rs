@@ -188,13 +188,15 @@ impl Schedule {
         let interval = self.config.interval;
         let silence =
             interval.max(newest.interval()).saturating_mul(2).saturating_add(TAKEOVER_MARGIN);
-        let is_contested = age(newest.time) < silence
-            || pki::read(&member.file(CONTESTED)).is_ok_and(|noted| noted == timeline);
+        let is_contested = age(newest.time) < silence;
+        let has_seen_rival =
+            pki::read(&member.file(CONTESTED)).is_ok_and(|noted| noted == timeline);
         let is_damaged = self.target.lock().damaged == Some(newest.number);
         Ok(ScheduledSave {
             interval,
             waited: (newest.number, self.waited(newest)),
             is_contested,
+            has_seen_rival,
             is_damaged,
         })
     }
