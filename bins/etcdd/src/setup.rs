@@ -67,7 +67,7 @@ fn prepare_and_start(
         let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
         match force::is_requested(&site) {
             true => runtime.block_on(force::run(&site))?,
-            false => runtime.block_on(prepare(&site))?,
+            false => runtime.block_on(prepare(&site)).and_then(|()| force::reset(&site))?,
         }
         drop(runtime);
         launch::start(&site)

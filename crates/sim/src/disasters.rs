@@ -265,7 +265,13 @@ impl DisasterRun<'_> {
             }
             let (other, has_leader) = (self.disk(peer), self.quorum_of(peer).is_some());
             let (timeline, revision) = (other.timeline.clone(), other.revision());
-            let report = TimelineReport { cluster: CLUSTER, timeline, revision, has_leader };
+            let report = TimelineReport {
+                cluster: CLUSTER,
+                timeline,
+                revision,
+                has_leader,
+                peer_urls: vec![url.clone()],
+            };
             let is_dialed =
                 own.record.voters.contains(&url) || own.record.former_peers.contains(&url);
             let is_reported = is_dialed && own.record.conflicts_with(&url, &report);

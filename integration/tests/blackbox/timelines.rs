@@ -189,6 +189,14 @@ fn forced_data_of_release_0_1_3_does_not_remove_an_upgraded_majority() {
 }
 
 #[test]
+fn a_leftover_force_flag_does_not_split_a_restored_cluster() {
+    let mut cluster = restored_by(&[Server::under_test(); 3]);
+    cluster.start_these(&[1, 2]);
+    cluster.members[0].add_flag(FORCE.into());
+    cluster.members[0].fail_to_start(&["omit --force-new-cluster"]);
+}
+
+#[test]
 fn an_interrupted_force_must_be_repeated() {
     let mut cluster = start(&[]);
     cluster.members.iter_mut().for_each(Member::kill);

@@ -10,12 +10,31 @@ use super::site::{self, Site, say};
 
 const FLAG: &str = "force-new-cluster";
 
+/// This file exists while a command with the flag runs the member, as in a container.
+const USED: &str = "force-used";
+
+/// Lets the flag act again, after a command without it.
+pub(super) fn reset(site: &Site<'_>) -> Result<(), String> {
+    if site.directory.file(USED).exists() {
+        site.directory.set(USED, None)?;
+    }
+    Ok(())
+}
+
 pub(super) fn is_requested(site: &Site<'_>) -> bool {
     site.configuration().exists() && site.given.get(FLAG).is_some_and(|value| value == "true")
 }
 
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, credential) = (&site.directory, site.credential(None)?);
+    if directory.file(USED).exists() {
+        eprintln!(
+            "Warning: ignoring --{FLAG}, because the previous command had it too; to force again, \
+             delete {}",
+            directory.file(USED).display()
+        );
+        return Ok(());
+    }
     if !site.has_data() {
         return Err(format!("--{FLAG} needs this member's data; or restore a backup"));
     }
@@ -50,6 +69,9 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     });
     invited.await.map_err(|status| status.message().to_owned())?;
     pilot.finish_force()?;
+    if site.flags.bool(site::START.name) && !launch::has_unit(site) {
+        directory.set(USED, Some(FLAG))?;
+    }
     if member.handle().published().timeline().is_unknown() {
         eprintln!(
             "Warning: this data is from before `etcdctl upgrade finish`, so other machines with \

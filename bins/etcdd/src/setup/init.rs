@@ -180,6 +180,7 @@ async fn examine_backups(
     if target.is_empty() {
         return Ok(None);
     }
+    let continues_source = config.target == target;
     let identity_file = Some(site.flags.string("identity-file")).filter(|path| !path.is_empty());
     (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
     config.saves = false;
@@ -189,10 +190,19 @@ async fn examine_backups(
         ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
     restore.time = flags.given("time").then(|| flags.string("time").to_owned());
     (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
-    let backup = backup::select(&store, backups::restore_point(&restore)?).await?;
+    let point = backups::restore_point(&restore)?;
+    let backup = backup::select(&store, point).await?;
     // The source's cluster may add a backup meanwhile.
     (restore.number, restore.time) = (Some(backup.number.cast_signed()), None);
     let newest = backup::newest_readable(&store).await?.unwrap_or_else(|| backup.clone());
+    // The command may be left over in a container's configuration.
+    if continues_source && !site.has_data() && backups::is_repeated(&backup, point, &newest) {
+        return Err(format!(
+            "{target} has later backups, which may be of a cluster that was restored before from \
+             this point; to keep their writes, omit --time, --rev and --number; to discard them, \
+             name an empty target in `-- --backup-target=TARGET`"
+        ));
+    }
     let sealed = Some(store.authorities(&backup)?).filter(|text| !text.is_empty());
     let heritage = sealed.as_deref().map(serde_json::from_str).transpose();
     let heritage = heritage.map_err(|_| "the authorities in the backup are malformed")?;
@@ -221,8 +231,10 @@ async fn choose_authorities(
         authorities.clients = Authority::adopt(&file("authority-cert")?, &file("authority-key")?)?;
     }
     let mut fingerprint = Authority::fingerprint(&authorities.peers.certificate)?;
-    let mut peers =
-        Vec::from_iter(heritage.iter().flat_map(|it| &it.peers).filter_map(|url| url.parse().ok()));
+    // Machines may have joined after the restored point.
+    let later = source.iter().flat_map(|it| it.newest.peer_urls());
+    let peers = heritage.iter().flat_map(|it| &it.peers).chain(later);
+    let mut peers = Vec::from_iter(peers.filter_map(|url| url.parse().ok()));
     if site.configuration().exists() {
         if heritage.is_some() && directory.fingerprint()? != fingerprint {
             return Err(format!(
@@ -320,7 +332,8 @@ async fn register(
         registry.names.clear();
         enrolment::register(registry, credential);
         if let Some(Source { backup, newest, .. }) = source {
-            backup.history().clone_into(&mut registry.restored_from);
+            // This fences the members of an earlier restore, whose timeline is no ancestor.
+            newest.history().clone_into(&mut registry.restored_from);
             // The key of an earlier backup may have been retired since.
             if let Some(backup) = [newest, backup].iter().find(|it| !it.recipients().is_empty()) {
                 registry.flags.insert("backup-encrypt-to".into(), backup.recipients().join(","));

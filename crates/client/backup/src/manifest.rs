@@ -187,6 +187,12 @@ impl Manifest {
         &self.extension.provenance.timeline
     }
 
+    /// The peer URLs of the saved cluster. etcd and releases up to 0.1.3 report none.
+    #[must_use]
+    pub fn peer_urls(&self) -> &[String] {
+        &self.extension.provenance.peer_urls
+    }
+
     /// The time between the scheduled backups of the saved cluster; zero if that is not known.
     pub fn interval(&self) -> Duration {
         Duration::from_secs(self.extension.provenance.interval_s)

@@ -5,7 +5,8 @@
 //! | is starting, or has no quorum | a successor at a voter's URL | is fenced: it stays out |
 //! | otherwise | any conflicting timeline | reports it, and keeps running |
 //!
-//! Only a dialed URL counts. A copy that runs elsewhere can call a member, but cannot fence it.
+//! Only a dialed URL that the successor claims counts. So a copy cannot fence a member by calling
+//! it, or by listening on the port of a stopped voter.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -30,6 +31,8 @@ pub struct TimelineReport {
     pub revision: i64,
     /// Whether it leads, or reaches its leader.
     pub has_leader: bool,
+    /// The peer URLs that it advertises, or is registered with.
+    pub peer_urls: Vec<String>,
 }
 
 /// What a member remembers about its timeline, even if its engine is lost.
@@ -86,6 +89,7 @@ impl TimelineRecord {
         // A restored member without an ID has never had a leader, and may never get one.
         if let Some(successor) = report.timeline.id
             && self.voters.contains(url)
+            && report.peer_urls.contains(url)
             && self.timeline.compare(&report.timeline) == TimelineRelation::Ancestor
         {
             self.fence_by(url, successor);
@@ -142,7 +146,9 @@ mod tests {
 
     fn is_fenced_by(record: &mut TimelineRecord, url: &str, timeline: &str) -> bool {
         let timeline = timeline.parse().unwrap();
-        let report = TimelineReport { cluster: 1, timeline, revision: 9, has_leader: true };
+        let peer_urls = vec!["voter".into(), "elsewhere".into()];
+        let report =
+            TimelineReport { cluster: 1, timeline, revision: 9, has_leader: true, peer_urls };
         record.fence_if_superseded(&url.into(), &report);
         record.fence().is_some()
     }
@@ -152,6 +158,13 @@ mod tests {
         let [known, unknown] = ["a", ""].map(|text| text.parse::<Timeline>().unwrap());
         assert!(!accepts_removal(&known, &unknown));
         assert!(accepts_removal(&unknown, &known) && accepts_removal(&unknown, &unknown));
+    }
+
+    #[test]
+    fn a_drill_that_only_listens_at_a_voters_url_does_not_fence() {
+        let mut record = TimelineRecord::default();
+        record.update(1, &"a".parse().unwrap(), vec!["unclaimed".into()]);
+        assert!(!is_fenced_by(&mut record, "unclaimed", "b,a@5+0"));
     }
 
     #[test]

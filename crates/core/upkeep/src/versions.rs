@@ -66,7 +66,6 @@ fn is_provisional(state: &Published) -> bool {
 /// That never happens while etcd can be a member, because etcd counts such commands.
 fn repeated(state: &Published, wants_timeline: bool) -> Option<Common> {
     let is_needed = (Level(1)..Level::TIMELINES).contains(&state.level)
-        && state.open_version().is_none()
         && wants_timeline != state.timeline().id.is_some();
     is_needed.then_some(Common { version: state.cluster_version?, level: state.level })
 }

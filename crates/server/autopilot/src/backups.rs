@@ -9,6 +9,6 @@ mod schedule;
 mod target;
 mod target_state;
 
-pub use restore::{check_flags, has_any, must_restore, restore, restore_point};
+pub use restore::{check_flags, has_any, is_repeated, must_restore, restore, restore_point};
 pub use schedule::Schedule;
 pub use target::{open, open_to_restore};

@@ -76,7 +76,12 @@ impl Pilot {
 
     pub(crate) fn timeline_report(&self) -> TimelineReport {
         let state = self.handle.published();
+        let registered = state.members.current.get(&self.handle.identity().node);
+        let mut peer_urls = self.config.advertise_peer_urls.to_strings();
+        peer_urls.extend(registered.iter().flat_map(|member| member.peer_urls.clone()));
+        peer_urls.dedup();
         TimelineReport {
+            peer_urls,
             cluster: self.handle.identity().cluster.0,
             timeline: Timeline::clone(state.timeline()),
             revision: state.snapshot.revision().0,

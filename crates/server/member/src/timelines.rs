@@ -32,6 +32,9 @@ pub(crate) async fn check_start(plan: &Arc<Plan>) -> Result<(), Error> {
     if !has_log() {
         return Ok(());
     }
+    if plan.config.cluster.force_new && record.timeline.is_unknown() {
+        check_not_recovered(plan).await?;
+    }
     if record.fence().is_none() {
         let search = find_conflicts(plan, &record, record.voters.clone());
         let (found, restored) = tokio::join!(search, lineage::find_restored(&plan.config, &record));
@@ -45,6 +48,21 @@ pub(crate) async fn check_start(plan: &Arc<Plan>) -> Result<(), Error> {
         }
     }
     record.fence().map_or(Ok(()), |fence| Err(Error::DataDir(explain(plan, fence))))
+}
+
+/// A restore replaces the data directory, which then no longer shows that the flag is left over.
+async fn check_not_recovered(plan: &Plan) -> Result<(), Error> {
+    let config = &plan.config;
+    let members = datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
+    let others = members.into_iter().filter(|member| member.name != config.name);
+    let reports = dial(plan, others.flat_map(|member| member.peer_urls).collect()).await;
+    match reports.iter().find(|(_, it)| it.has_leader && !it.timeline.ancestors.is_empty()) {
+        Some((url, _)) => Err(Error::Bootstrap(format!(
+            "a restored or forced cluster works at {url}; omit --force-new-cluster, or stop that \
+             cluster first"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a repair at once if no voter could send a copy, because all are on other timelines.

@@ -236,3 +236,43 @@ fn a_restore_on_a_replica_fences_the_voter_until_it_is_unfenced() {
     integration::succeed(unfence.args(["unfence", "--data-dir"]).arg(a.file("data")));
     a.spawn(&["join"]).wait_for(READY_LINE);
 }
+
+#[test]
+fn a_force_flag_that_stays_in_a_join_command_acts_once() {
+    let mut machine = Machine::new("a");
+    machine.init(&[]);
+    let force = &["join", "--", FORCE][..];
+    for (arguments, line) in [
+        (force, "is the only voter"),
+        (force, "ignoring --force-new-cluster"),
+        (&["join"], "already set up"),
+        (force, "is the only voter"),
+    ] {
+        machine.process = None;
+        machine.spawn(arguments).wait_for(line);
+        machine.wait_for(READY_LINE);
+    }
+}
+
+#[test]
+fn an_early_point_is_restored_neither_next_to_its_cluster_nor_twice() {
+    let backups = TempDir::new().unwrap();
+    let (target, [key, _]) =
+        (&backups.path().display().to_string(), identity_files(backups.path()));
+    let flags =
+        ["--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
+    let [mut a, mut b, mut c] = three_machines(&flags);
+    a.process = None;
+    super::wait_for_line(&b.etcdctl(), &["put", "without a", ""], &["OK"]);
+    put_and_wait_for_backup(&b.etcdctl(), "later", target);
+    let restore = ["init", "--restore", target, "--identity-file", &key, "--number=1"];
+    Machine::new("d").check_refused(&restore, "the cluster still works");
+
+    (b.process, c.process) = (None, None);
+    fs::remove_dir_all(a.file("data")).unwrap();
+    a.init(&restore[1..]);
+    a.wait_for("saved a backup");
+    a.process = None;
+    fs::remove_dir_all(a.file("data")).unwrap();
+    a.spawn(&restore).wait_for("was restored before");
+}

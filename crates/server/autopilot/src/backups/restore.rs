@@ -200,7 +200,8 @@ async fn merge(
 }
 
 /// Whether the newest backup's cluster may have been restored from this point.
-fn is_repeated(selected: &Manifest, point: RestorePoint, newest: &Manifest) -> bool {
+#[must_use]
+pub fn is_repeated(selected: &Manifest, point: RestorePoint, newest: &Manifest) -> bool {
     let revision =
         if let RestorePoint::Revision(revision, _) = point { revision } else { selected.revision };
     let mut forks = newest.timeline().ancestors.iter();
