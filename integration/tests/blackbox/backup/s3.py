@@ -125,7 +125,8 @@ def multipart(method, file, query, body):
 
 def azure_listing(container, prefix):
     def entry(file):
-        details = {"Last-Modified": formatdate(usegmt=True), "Content-Length": 0, "Content-Type": "x"}
+        time, size = formatdate(usegmt=True), file.stat().st_size
+        details = {"Last-Modified": time, "Content-Length": size, "Content-Type": "x"}
         name = escape(str(file.relative_to(container)))
         return element("Blob", elements(Name=name, Properties=elements(**details)))
 
