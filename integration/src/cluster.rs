@@ -353,6 +353,18 @@ impl Cluster {
         self.members.len() - 1
     }
 
+    /// Waits until all running members have applied the addition of this one. A joining etcd exits
+    /// if it asks a member that lags.
+    pub fn wait_until_listed(&mut self, position: usize) {
+        for endpoint in self.running_endpoints() {
+            let etcdctl = self.own_etcdctl().to(&[endpoint]);
+            eventually(PATIENCE, "the added member", || {
+                let listed = etcdctl.attempt(&["member", "list", "--consistency=s"])?;
+                listed.contains(&self.members[position].peer_url).then_some(()).ok_or(listed)
+            });
+        }
+    }
+
     /// Promotes a learner to a voter, as soon as it has caught up with the leader.
     pub fn promote(&mut self, position: usize) {
         let etcdctl = self.etcdctl("3.5.1").to(&self.running_endpoints());

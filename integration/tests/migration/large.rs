@@ -72,6 +72,7 @@ fn fill(cluster: &Cluster) {
 /// Adds a learner that runs this program, and promotes it. Returns its position.
 fn join(cluster: &mut Cluster, server: &Server, workload: &Workload) -> usize {
     let position = cluster.add(Joining::AsLearner);
+    cluster.wait_until_listed(position);
     let member = &mut cluster.members[position];
     member.replace_program(server);
     let joining = workload.writes_during(|| {
