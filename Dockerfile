@@ -14,7 +14,8 @@ ARG FEATURES=
 ARG ETCDD_COMMIT=
 WORKDIR /source
 COPY . .
-RUN cargo build --locked --profile "$PROFILE" --features "$FEATURES" \
+RUN cargo build --locked --profile "$PROFILE" --features "azure,gcs,$FEATURES" \
+    && cargo xtask licenses --features="$(echo "$FEATURES" | tr " " ,)" --output=/licenses \
     && mkdir /programs \
     && for program in etcdd etcdctl etcdutl; do \
         strip --strip-debug -o "/programs/$program" target/*/"$program" || exit; \
@@ -25,6 +26,7 @@ RUN cargo build --locked --profile "$PROFILE" --features "$FEATURES" \
 FROM ${BASE}
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /programs/ /usr/local/bin/
+COPY --from=build /licenses/ /usr/share/doc/etcdd/
 WORKDIR /var/etcd/
 WORKDIR /var/lib/etcd/
 EXPOSE 2379 2380 2380/udp

@@ -1,5 +1,6 @@
 //! A machine that runs `etcdd init` or `etcdd join`.
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -13,6 +14,10 @@ use crate::tools::Server;
 pub struct Machine {
     /// The name of its member.
     pub name: &'static str,
+    /// Its address.
+    pub host: String,
+    /// The `etcdd` that it runs.
+    pub program: PathBuf,
     /// The client port. Peers use the next one.
     pub port: u16,
     /// The running `etcdd`.
@@ -27,7 +32,35 @@ impl Machine {
         let next = || free_address().rsplit(':').next()?.parse::<u16>().ok();
         let mut pairs = std::iter::from_fn(|| next().zip(next()));
         let (port, _) = pairs.find(|(one, other)| one + 1 == *other).expect("ports are left");
-        Self { name, port, process: None, folder: TempDir::new().expect("there is room") }
+        let (host, program) = (own_host(), Server::under_test().path.clone());
+        Self {
+            name,
+            host,
+            program,
+            port,
+            process: None,
+            folder: TempDir::new().expect("there is room"),
+        }
+    }
+
+    /// Takes another loopback address that no other test process has.
+    pub fn change_address(&mut self) -> &mut Self {
+        let mut octets = self.host.parse::<Ipv4Addr>().expect("an address").octets();
+        // Process IDs have at most 22 bits.
+        octets[1] ^= 0x80;
+        self.host = Ipv4Addr::from(octets).to_string();
+        self
+    }
+
+    /// The client URL.
+    pub fn url(&self) -> String {
+        format!("https://{}:{}", self.host, self.port)
+    }
+
+    /// Stops the running process, if there is one, and waits until it has exited.
+    pub fn stop(&mut self) -> &mut Self {
+        self.process.take().inspect(Process::terminate).map(Process::end);
+        self
     }
 
     /// A path in the directory that `--dir` names.
@@ -35,10 +68,13 @@ impl Machine {
         self.folder.path().join("a $machine").join(name)
     }
 
-    /// `etcdd` with these arguments, of which the first is `init` or `join`.
+    /// `etcdd` with these arguments, of which the first is `init`, `join` or `move`.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&Server::under_test().path);
-        command.args([arguments[0], "--name", self.name, "--address", &own_host()]);
+        let mut command = Command::new(&self.program);
+        command.args([arguments[0], "--address", &self.host]);
+        if arguments[0] != "move" {
+            command.args(["--name", self.name]);
+        }
         command.args(["--port", &self.port.to_string(), "--dir"]).arg(self.file(""));
         command.args(&arguments[1..]);
         command
@@ -78,7 +114,7 @@ impl Machine {
         let files = [("cacert", self.file("ca.crt")), ("cert", certificate), ("key", key)];
         Etcdctl {
             path: Server::under_test().beside("etcdctl"),
-            endpoints: vec![format!("https://{}:{}", own_host(), self.port)],
+            endpoints: vec![self.url()],
             flags: files.map(|(flag, path)| format!("--{flag}={}", path.display())).into(),
         }
     }

@@ -28,13 +28,14 @@ struct Task {
     run: fn(&[String]) -> Result<(), String>,
 }
 
-const TASKS: [Task; 13] = [
+const TASKS: [Task; 14] = [
     Task { name: "bench", does: bench::DOES, run: bench::run },
     Task { name: "dist", does: dist::DOES, run: dist::run },
     Task { name: "features", does: features::DOES, run: features::run },
     Task { name: "fuzz", does: fuzz::DOES, run: fuzz::run },
     Task { name: "image", does: image::DOES, run: image::run },
     Task { name: "integration", does: integration::DOES, run: integration::run },
+    Task { name: "licenses", does: dist::licenses::DOES, run: dist::licenses::run },
     Task { name: "nemesis", does: nemesis::DOES, run: nemesis::run },
     Task { name: "packages", does: packages::DOES, run: packages::run },
     Task { name: "pgo", does: pgo::DOES, run: pgo::run },

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::build::{empty, failed, finish, read, top, write};
+use crate::build::{copy, empty, failed, finish, read, top, write};
 use crate::dist::options::{Options, VERSION};
 use crate::dist::programs::{PROGRAMS, Programs};
 use crate::dist::{commit_time, copy_manual, licenses, manuals, write_checksums};
@@ -83,6 +83,7 @@ fn fill(usr: &Path, options: &Options, programs: &Programs) -> Result<(), String
     write(&usr.join("lib/systemd/system/etcdd.service"), &unit.replace("/usr/local/", "/usr/"))?;
     let manual = usr.join("share/doc/etcdd");
     write(&manual.join(licenses::FILE), &licenses::text(options, programs.architecture)?)?;
+    copy(&top().join("packaging/copyright"), &manual)?;
     copy_manual(&manual)
 }
 
@@ -105,6 +106,12 @@ fn description(work: &Path, programs: &Programs, revision: u32) -> Result<Value,
         json!({"src": source, "dst": path, "type": "config|noreplace", "file_info": {"mode": mode}})
     };
     let glibc = programs.glibc()?;
+    let mut deb = vec![format!("libc6 (>= 2.{glibc})"), "passwd".to_owned()];
+    let mut rpm = vec![format!("glibc >= 2.{glibc}"), "/usr/sbin/useradd".to_owned()];
+    if programs.needs_libstdcxx()? {
+        deb.push("libstdc++6".to_owned());
+        rpm.push("libstdc++.so.6()(64bit)".to_owned());
+    }
     Ok(json!({
         "name": "etcdd",
         "version": VERSION,
@@ -125,9 +132,6 @@ fn description(work: &Path, programs: &Programs, revision: u32) -> Result<Value,
             "postinstall": script("after-install"),
             "preremove": script("before-remove"),
         },
-        "overrides": {
-            "deb": {"depends": [format!("libc6 (>= 2.{glibc})"), "passwd"]},
-            "rpm": {"depends": [format!("glibc >= 2.{glibc}"), "/usr/sbin/useradd"]},
-        },
+        "overrides": {"deb": {"depends": deb}, "rpm": {"depends": rpm}},
     }))
 }

@@ -3,8 +3,10 @@
 pub(crate) mod auth;
 pub(crate) mod autopilot;
 pub(crate) mod backup;
+pub(crate) mod ca;
 pub(crate) mod check;
 pub(crate) mod concurrency;
+pub(crate) mod config;
 pub(crate) mod console;
 pub(crate) mod credentials;
 pub(crate) mod doctor;
@@ -21,6 +23,7 @@ pub(crate) mod mirror;
 pub(crate) mod own;
 pub(crate) mod role;
 pub(crate) mod snapshot;
+pub(crate) mod statefulset;
 pub(crate) mod txn;
 pub(crate) mod upgrade;
 pub(crate) mod user;

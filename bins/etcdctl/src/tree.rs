@@ -5,9 +5,9 @@ use cmdline::complete;
 use crate::call::Call;
 use crate::commands::inspect::{diff, export, import, top, usage};
 use crate::commands::{
-    auth, autopilot, backup, check, concurrency, console, credentials, doctor, downgrade, endpoint,
-    kv, lease, limits, maintenance, member, migrate, mirror, own, role, snapshot, txn, upgrade,
-    user, watch,
+    auth, autopilot, backup, ca, check, concurrency, config, console, credentials, doctor,
+    downgrade, endpoint, kv, lease, limits, maintenance, member, migrate, mirror, own, role,
+    snapshot, statefulset, txn, upgrade, user, watch,
 };
 use crate::features;
 use crate::global::FLAGS;
@@ -181,7 +181,7 @@ static INSPECT: [Command; 6] = [
     .shared(&offline::FLAGS),
 ];
 
-static CLUSTER: [Command; 13] = [
+static CLUSTER: [Command; 15] = [
     Command::group("alarm", "Lists and disarms alarms.", &[("Commands:", &ALARM)]),
     Command::group(
         "autopilot",
@@ -197,6 +197,18 @@ static CLUSTER: [Command; 13] = [
         &[("Commands:", &BACKUP)],
     )
     .shared(&backup::S3_FLAGS),
+    Command::group(
+        "ca",
+        "Rotates the CAs of a cluster from `etcdd init`.\n\n\
+         Run start, renew the client certificates, and then run reissue and finish.",
+        &[("Commands:", &ca::COMMANDS)],
+    ),
+    Command::group(
+        "config",
+        "Shows and changes the shared settings of a cluster from `etcdd init`.\n\n\
+         A value that is set here overrides the flags of all members, without a restart.",
+        &[("Commands:", &config::COMMANDS)],
+    ),
     Command::new(
         "defrag",
         "",
@@ -494,7 +506,7 @@ static TENANTS: [Command; 2] = [
     ),
 ];
 
-static OWN: [Command; 7] = [
+static OWN: [Command; 8] = [
     Command::group("check", "Measures a cluster under a load of puts.", &[("Commands:", &CHECK)]),
     complete::command(own::completion),
     Command::new(
@@ -505,8 +517,14 @@ static OWN: [Command; 7] = [
          secret. The command runs until it is interrupted.",
         if_console(console::console),
     )
+    .alias("con")
     .flags(&console::FLAGS)
     .shared(&offline::FLAGS),
+    Command::group(
+        "kubernetes",
+        "Keeps the quorum during an upgrade of the Helm chart. Its hooks run these commands.",
+        &[("Commands:", &statefulset::COMMANDS)],
+    ),
     Command::help(),
     Command::new(
         "make-mirror",

@@ -12,6 +12,10 @@ const COMMANDS: &[(&str, &str)] = &[
     ("init [flags]", "Found a cluster with TLS and authentication on this machine."),
     #[cfg(feature = "init")]
     ("join TOKEN [flags]", "Add this machine to such a cluster."),
+    #[cfg(feature = "init")]
+    ("move --address=NEW [flags]", "Change the address of such a machine."),
+    #[cfg(feature = "init")]
+    ("verify [flags]", "Check the files and the certificates of such a machine."),
 ];
 
 /// Runs `etcdd` with the arguments of this process. This is not a stable API.

@@ -1,4 +1,5 @@
-//! The commands `init` and `join`. Each prepares the directory of a machine, and starts its member.
+//! The commands `init`, `join` and `move`, which prepare the directory of a machine and start its
+//! member, and `verify`.
 //!
 //! Each step can be repeated, and the member's configuration is written last.
 
@@ -6,7 +7,10 @@ mod force;
 mod init;
 mod join;
 mod launch;
+mod relocate;
+mod restore;
 mod site;
+mod verify;
 
 use std::process::ExitCode;
 
@@ -15,16 +19,18 @@ use cmdline::failure::{Exit, Failure, write_out};
 use cmdline::flags::{FlagError, Parsed};
 use cmdline::help::usage;
 
+use self::site::Site;
+
 static PROGRAM: Command<Parsed> = Command::group("etcdd", "", &[]);
 
-static COMMANDS: [Command<Parsed>; 2] = [
+static COMMANDS: [Command<Parsed>; 4] = [
     Command::new(
         "init",
         "[-- --flag=value...]",
         "Founds a cluster with TLS and authentication, and starts its first member.\n\n\
-         Flags after `--` are those of a member. Machines that join get them, too. On a machine\n\
-         that is set up, this command only starts the member.",
-        |flags| prepare_and_start(flags, init::run),
+         Flags after `--` are those of a member. Machines that join get those that are not\n\
+         specific to one machine. A repeated command only starts the member.",
+        |flags| prepare_and_start(Site::new(flags), init::run),
     )
     .flags(&init::FLAGS),
     Command::new(
@@ -33,9 +39,25 @@ static COMMANDS: [Command<Parsed>; 2] = [
         "Adds this machine to a cluster, and starts its member.\n\n\
          Flags after `--` are those of this member. On a machine that is set up, this command\n\
          needs no token, and only starts the member.",
-        |flags| prepare_and_start(flags, join::run),
+        |flags| prepare_and_start(Site::new(flags), join::run),
     )
     .flags(&join::FLAGS),
+    Command::new(
+        "move",
+        "",
+        "Changes the address of this machine, and starts its member with the same data.\n\n\
+         The other voters must have a quorum, except with --force. Stop the member first if\n\
+         systemd does not run it. After an interruption, repeat the command.",
+        |flags| prepare_and_start(Site::existing(flags), relocate::run),
+    )
+    .flags(&relocate::FLAGS),
+    Command::new(
+        "verify",
+        "",
+        "Checks this machine's directories and certificates, as the user of its member.",
+        |flags| verify::run(flags).map_err(|why| Failure::new(Exit::Error, why)),
+    )
+    .flags(&[site::DIR]),
 ];
 
 /// Runs a command. Returns `None` if the first argument names none.
@@ -59,11 +81,11 @@ pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
 }
 
 fn prepare_and_start(
-    flags: &Parsed,
-    prepare: impl AsyncFnOnce(&site::Site<'_>) -> Result<(), String>,
+    site: Result<Site<'_>, String>,
+    prepare: impl AsyncFnOnce(&Site<'_>) -> Result<(), String>,
 ) -> Result<(), Failure> {
     let run = || {
-        let site = site::Site::new(flags)?;
+        let site = site?;
         let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
         match force::is_requested(&site) {
             true => runtime.block_on(force::run(&site))?,

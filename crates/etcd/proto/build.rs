@@ -59,9 +59,10 @@ const SPLICED: [(&str, &str); 6] = [
 
 /// The messages that contain passwords, their hashes or tokens. `src/secrets.rs` implements `Debug`
 /// for them.
-const SECRET: [&str; 8] = [
+const SECRET: [&str; 9] = [
     ".authpb.User",
     ".etcdd.autopilot.v1.BackupFactsResponse",
+    ".etcdd.autopilot.v1.CaRotateRequest",
     ".etcdd.autopilot.v1.TokenCreateResponse",
     ".etcdserverpb.AuthUserAddRequest",
     ".etcdserverpb.AuthUserChangePasswordRequest",

@@ -1,16 +1,22 @@
 //! Clusters that look after themselves.
 
+mod access;
+mod applications;
 mod backups;
 mod chains;
 mod disasters;
+pub(crate) mod identities;
 mod machines;
 mod members;
 mod released;
+mod rotation;
+mod settings;
+mod setup;
 
 use std::fs;
 use std::path::Path;
 
-use integration::{Cluster, Etcdctl, PATIENCE, Server, eventually};
+use integration::{Cluster, Etcdctl, Machine, PATIENCE, Server, eventually};
 use serde_json::Value;
 
 /// Keys of age that protect nothing but these tests. The first one belongs to the recipient.
@@ -39,6 +45,31 @@ fn piloted(members: usize, flags: &[&str]) -> Cluster {
         member.add_flag(format!("--autopilot-founders={}", urls[..3].join(",")));
     }
     cluster
+}
+
+/// The voters a, b and c with the keys of the CAs, and their join token.
+pub(crate) fn three_machines(flags: &[&str]) -> ([Machine; 3], String) {
+    let mut machines = ["a", "b", "c"].map(Machine::new);
+    let token = machines[0].init(flags);
+    for machine in &mut machines[1..] {
+        machine.spawn(&["join", &token]);
+    }
+    wait_for_roles(&machines[0].etcdctl(), "a b c", "");
+    harness::until("the keys", || machines.iter().all(|it| it.file("peer-ca.key").exists()));
+    (machines, token)
+}
+
+/// Runs a command whose words have no spaces. It must fail with this text.
+#[track_caller]
+fn check_fails(etcdctl: &Etcdctl, line: &str, text: &str) {
+    let error = etcdctl.attempt(&Vec::from_iter(line.split(' '))).expect_err(line);
+    assert!(error.contains(text), "{line}: {error}");
+}
+
+/// Adds a line to a machine's `etcdd.conf`.
+fn append_setting(machine: &Machine, line: &str) {
+    let text = fs::read_to_string(machine.file("etcdd.conf")).expect("it is set up");
+    fs::write(machine.file("etcdd.conf"), format!("{text}{line}\n")).expect("it is writable");
 }
 
 /// Waits until exactly these members vote or are replicas, and the autopilot has nothing to do.

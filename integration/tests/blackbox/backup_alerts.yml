@@ -22,6 +22,8 @@ tests:
       - { series: 'etcdd_backup_chain_broken{job="broken",instance="a"}', values: 1+0x40 }
       - { series: 'etcdd_timeline_conflicts{job="good",instance="a"}', values: 0+0x40 }
       - { series: 'etcdd_timeline_conflicts{job="split",instance="a"}', values: 2+0x40 }
+      - { series: 'etcdd_certificates_expiring{job="good",kind="user"}', values: 0+0x40 }
+      - { series: 'etcdd_certificates_expiring{job="expiring",kind="user"}', values: 1+0x40 }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 40m
@@ -30,3 +32,4 @@ tests:
           - { labels: '{alertname="etcddBackupMissing",job="none"}', value: 1 }
           - { labels: '{alertname="etcddBackupChainBroken",job="broken"}', value: 1 }
           - { labels: '{alertname="etcddSplitBrain",job="split"}', value: 1 }
+          - { labels: '{alertname="etcddCertificateExpiring",job="expiring"}', value: 1 }

@@ -124,6 +124,7 @@ fn members_that_cannot_apply_an_entry_keep_the_quorum_and_name_their_replacement
         cluster.members[position].wait_for_end();
     }
     let added = cluster.add(Joining::AsLearner);
+    cluster.wait_until_listed(added);
     cluster.members[added].replace_program(&etcd);
     cluster.members[added].start();
 }

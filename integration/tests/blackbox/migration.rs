@@ -119,6 +119,7 @@ fn etcd_joins_a_cluster_that_etcdd_has_founded_only_after_reopen() {
     let answer = eventually(PATIENCE, "reopen", || etcdctl.attempt(&["migrate", "reopen"]));
     assert!(answer.contains("the cluster is open for etcd 3.7"), "{answer}");
     let late = cluster.add(Joining::AsLearner);
+    cluster.wait_until_listed(late);
     cluster.members[late].replace_program(&etcd);
     cluster.members[late].start();
     cluster.promote(late);

@@ -1,8 +1,10 @@
 //! Patroni, which keeps PostgreSQL available. It elects the primary server by a key with a lease,
 //! over etcd's JSON gateway, or by a key with a TTL, over the v2 API.
 
+mod years;
+
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -50,7 +52,9 @@ enum Api {
 fn fail_over(store: Api, crash: impl FnOnce(&mut Node)) {
     let flags: &[&str] = if store == Api::V2 { &["--enable-v2"] } else { &[] };
     let mut cluster = Cluster::start_with(3, flags);
-    let mut nodes = ["first", "second"].map(|name| Node::new(name, &cluster, store));
+    let hosts = Vec::from_iter(cluster.endpoints().iter().map(|url| url.replace("http://", "")));
+    let mut nodes = ["first", "second"]
+        .map(|name| Node::new(name, cluster.path(), store, json!({ "hosts": hosts })));
     nodes[0].start();
     eventually(START_TIMEOUT, "a primary", || nodes[0].is("primary"));
     nodes[1].start();
@@ -85,24 +89,24 @@ struct Node {
     database: String,
     dir: PathBuf,
     log: PathBuf,
-    members: Vec<String>,
+    /// How Patroni connects to the cluster.
+    connection: Value,
     store: Api,
     process: Option<Process>,
 }
 
 impl Node {
-    /// A machine that has not been started. Its files are in the folder of the cluster.
-    fn new(name: &'static str, cluster: &Cluster, store: Api) -> Self {
-        let dir = cluster.path().join(name);
+    /// A machine that has not been started.
+    fn new(name: &'static str, folder: &Path, store: Api, connection: Value) -> Self {
+        let dir = folder.join(name);
         fs::create_dir(&dir).expect("the folder of the cluster is writable");
-        let members = cluster.endpoints().into_iter();
         Self {
             name,
             api: free_address(),
             database: free_address(),
             dir,
-            log: cluster.path().join(format!("{name}.log")),
-            members: members.map(|url| url.replace("http://", "")).collect(),
+            log: folder.join(format!("{name}.log")),
+            connection,
             store,
             process: None,
         }
@@ -133,7 +137,7 @@ impl Node {
         json!({
             "scope": "pair",
             "name": self.name,
-            (section): { "hosts": self.members },
+            (section): self.connection,
             "restapi": { "listen": self.api, "connect_address": self.api },
             "bootstrap": {
                 "dcs": {

@@ -159,6 +159,8 @@ fn refuse_strangers(machines: &mut Machines) {
             eventually(PATIENCE, reason, || is_refused(&ctl, reason));
         }
     }
+    // Otherwise `doctor` would report it.
+    machines.etcdctl("m1", "cert revoke brief");
     // The brief token has expired before the brief certificate.
     let (secret, rest) = valid.split_once('.').expect("a token begins with its secret");
     let (proof, _) = valid.split_once('@').expect("a token ends with addresses");

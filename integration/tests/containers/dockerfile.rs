@@ -35,5 +35,6 @@ fn the_image_from_source_serves() {
     let member = Container::run(format!("etcdd-source-{pid}"), &["--network=none", IMAGE]);
     eventually(PATIENCE, "a put", || attempt(&["exec", &member.0, "etcdctl", "put", "a", "b"]));
     assert_eq!(docker(&["exec", &member.0, "etcdctl", "get", "a"]), "a\nb");
+    docker(&["exec", &member.0, "grep", "^tokio v", "/usr/share/doc/etcdd/THIRD-PARTY-LICENSES"]);
     assert!(docker(&["exec", &member.0, "etcd", "--version"]).contains("+test\n"));
 }

@@ -20,6 +20,19 @@ const START_UNIT: &str = r#"unit=/usr/lib/systemd/system/etcdd.service
     user=$(setting User); echo $$ > /pid
     exec setpriv --reuid=$user --regid=$user --clear-groups "$(setting ExecStart)" 2>> /log"#;
 
+/// The container has no default route. The service's user cannot enter `/closed` at first.
+const INIT_AS_ROOT: &str = r#"umask 077; mkdir /closed
+    etcdd init 2>&1 | grep 'set --address'
+    init="etcdd init --address=127.0.0.1 --start=false --data-dir=/disk/new/data"
+    $init -- --wal-dir=/closed/new/wal 2>&1 | grep 'as the user etcdd: cannot write to /closed'
+    chmod 755 /closed
+    $init -- --wal-dir=/closed/new/wal | grep 'etcdd join'"#;
+
+const START_WITH_EMPTY_FILE: &str = r#": > /etc/etcdd/machine/etcdd.conf
+    check=$(sed -n 's/\$\$/$/; s/^ExecStartPre=//p' /usr/lib/systemd/system/etcdd.service)
+    ETCD_MACHINE_DIR=set sh -c "$check"
+    ! sh -c "$check""#;
+
 #[test]
 fn the_deb_serves_and_is_upgraded_and_removed_beside_etcd() {
     check("deb", "dpkg --install /packages/etcdd_*-REVISION_*.deb", "dpkg --purge etcdd");
@@ -47,7 +60,11 @@ fn check(kind: &str, install: &str, remove: &str) {
     shell(IMITATE_SYSTEMD);
     shell("cd /packages && sha256sum --check --quiet SHA256SUMS");
 
+    if kind == "deb" {
+        shell("groupadd --system etcdd");
+    }
     shell(&install.replace("REVISION", "1"));
+    shell("test -s /usr/share/doc/etcdd/copyright");
     // Debian's etcd has `etcdctl`, and no `etcdutl`.
     assert!(shell("etcdctl version").starts_with("etcdctl version: 3.4."));
     assert!(shell("etcdutl version").starts_with("etcdutl version: 3.7."));
@@ -81,4 +98,10 @@ fn check(kind: &str, install: &str, remove: &str) {
     shell(&install.replace("REVISION", "2"));
     assert_eq!(shell("readlink /usr/local/bin/etcdutl"), "/not/mounted");
     assert_eq!(shell("etcdd-etcdctl --data-dir=/var/lib/etcdd get key"), "key\nkept");
+
+    shell(INIT_AS_ROOT);
+    start();
+    insist("etcdd verify | grep 'serves clients'");
+    stop();
+    shell(START_WITH_EMPTY_FILE);
 }

@@ -25,6 +25,12 @@ fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
     site.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
     let members = "kubectl exec plain-etcdd-0 -- etcdctl autopilot status";
     wait_for("voters: 5, wanted: 5", || site.attempt(members));
+    site.run(&format!("helm upgrade plain {CHART} --set=replicas=3"));
+    site.run("helm uninstall plain");
+    site.run(&format!("kubectl delete pods {MEMBERS} --ignore-not-found"));
+    let notes = site.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
+    assert!(notes.contains("this release is open"), "{notes}");
+    wait_for("voters: 5, wanted: 5", || site.attempt(members));
     site.run("helm uninstall plain");
 
     site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
@@ -44,7 +50,75 @@ fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
 
     site.run("kubectl delete pvc/data-etcd-0 pod/etcd-0");
     site.check(3);
+    lose_two_volumes(&site);
     restore(&site);
+}
+
+#[test]
+fn an_upgrade_keeps_the_quorum_and_repairs_broken_pods() {
+    let mut site = Site::start();
+    site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
+    site.run(&upgrade("flags.no-such-flag=true"));
+    wait_for("no-such-flag", || site.attempt("kubectl logs etcd-2"));
+    site.write_during("helm rollback etcd 1");
+    site.check(3);
+
+    let others = "kubectl get pods etcd-1 etcd-2 --output=jsonpath={..containerID}";
+    let containers = site.run(others);
+    site.run("kubectl set image pod/etcd-0 etcdd=localhost/missing");
+    site.run("kubectl wait pod/etcd-0 --for=condition=Ready=false --timeout=3m");
+    let error = site
+        .attempt(&upgrade("flags.no-such-flag=true,hook.timeoutSeconds=40"))
+        .expect_err("etcd-0 stays down");
+    assert!(error.contains("post-upgrade hooks failed"), "{error}");
+    assert_eq!(site.run(others), containers, "the survivors keep running");
+    site.write_during(&upgrade("podAnnotations.changed=yes --wait"));
+    site.write_during("kubectl rollout status statefulset/etcd");
+    site.check(3);
+    let changed = site.run(&format!("kubectl get pods {MEMBERS} --output=jsonpath={{..changed}}"));
+    assert_eq!(changed, "yes yes yes");
+    for (name, reason) in
+        [("other", "the name must stay etcd"), ("etcd", "the selector cannot change")]
+    {
+        let error = site.attempt(&upgrade(&format!("fullnameOverride={name}"))).expect_err(reason);
+        assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn clients_and_hooks_log_in_by_password_over_tls() {
+    let site = Site::start();
+    let values = "fullnameOverride=etcd,auth.rootPasswordSecret=password,tls.clientCertAuth=false,\
+        networkPolicy.enabled=true,podSecurityContext.runAsUser=1000770000";
+    for (verb, replicas) in [("install", 3), ("upgrade", 4)] {
+        let notes = site.run(&format!(
+            "helm {verb} shop {CHART} --values=/run/values.yaml --set={values},replicas={replicas} \
+             --wait"
+        ));
+        assert!(!notes.contains("WARNING"), "{notes}");
+    }
+    let put = etcdctl("put key value").replace("--cert=/run/root.crt --key=/run/root.key", "");
+    site.retry(&format!("{put} --user=root:secret"));
+    assert!(site.attempt(&put).unwrap_err().contains("user name is empty"));
+}
+
+#[test]
+fn protection_and_other_names_are_opt_in() {
+    let secure = format!("arbitraryUid=true,nameOverride=two --values={CHART}/values-secure.yaml");
+    let (with, without) = (render(&secure).unwrap(), render("replicas=3").unwrap());
+    for text in [
+        "kind: NetworkPolicy",
+        "secretName: etcd-two-peer-tls",
+        "--root-password-file",
+        "--client-cert-auth",
+        "name: \"two\"",
+    ] {
+        assert!(with.contains(text) && !without.contains(text), "{text}");
+    }
+    assert!(!with.contains("runAsUser") && without.contains("runAsUser"));
+    for values in ["hook.guardQuorum=false", "image.tag=3.7.5-3"] {
+        assert!(!render(values).unwrap().contains("kind: Role") && without.contains("kind: Role"));
+    }
 }
 
 #[test]
@@ -58,6 +132,9 @@ fn the_chart_rejects_values_that_cannot_work() {
         ("backup.claim=a,backup.bucket=s3://b", "only one of"),
         ("backup.claim=a,backup.encryptTo={AGE-SECRET-KEY-1}", "does not match"),
         ("tls.serverSecret=a", "needs tls.clientSecret"),
+        ("tls.serverSecret=a,tls.certManager.enabled=true", "from the same CA"),
+        ("replicas=5,flags.force-new-cluster=true", "name one in recoverFrom"),
+        ("recoverFrom=etcd-3", "must name a pod"),
     ] {
         let error = render(values).expect_err(values);
         assert!(error.contains(reason), "{error}");
@@ -103,6 +180,15 @@ fn restart(site: &mut Site) {
     wait_for("(1)", || site.attempt(budget));
 }
 
+fn lose_two_volumes(site: &Site) {
+    site.run("kubectl delete pvc/data-etcd-0 pvc/data-etcd-2 pod/etcd-0 pod/etcd-2");
+    site.run("kubectl wait pod/etcd-1 --for=condition=Ready=false --timeout=3m");
+    site.run(&upgrade("recoverFrom=etcd-1"));
+    site.check(3);
+    site.run(&upgrade("recoverFrom= --wait"));
+    site.check(3);
+}
+
 fn restore(site: &Site) {
     let answer = site.retry(&etcdctl("get none --write-out=json"));
     let answer: Value = serde_json::from_str(&answer).expect("etcdctl prints JSON");
@@ -114,7 +200,6 @@ fn restore(site: &Site) {
     let error = site.attempt(&upgrade("replicas=5,hook.timeoutSeconds=5")).expect_err("no quorum");
     assert!(error.contains("pre-upgrade hooks failed"), "{error}");
     site.run(&upgrade("backup.restore=true"));
-    site.run(&format!("kubectl delete pods {MEMBERS}"));
     site.check(3);
     site.run(&upgrade("backup.restore=false --wait"));
     site.check(3);
@@ -230,5 +315,8 @@ fn etcdctl_at(host: &str, arguments: &str) -> String {
 
 fn render(values: &str) -> Result<String, String> {
     let mut helm = Command::new(Tools::installed().kubernetes().join("helm"));
-    finish(Process::spawn(helm.args(["template", "etcd", CHART, "--set", values]), None))
+    finish(Process::spawn(
+        helm.args(["template", "etcd", CHART, "--set"]).args(values.split(' ')),
+        None,
+    ))
 }

@@ -171,6 +171,7 @@ impl Row {
     fn join(&mut self, server: &Server, leader: usize, follower: usize) {
         self.cluster.make_leader(leader);
         let position = self.cluster.add(Joining::AsLearner);
+        self.cluster.wait_until_listed(position);
         let member = &mut self.cluster.members[position];
         member.replace_program(server);
         member.start();

@@ -1,5 +1,9 @@
 # docs/helm.md describes the tasks. values.schema.json rejects unknown keys.
 
+# The objects are named RELEASE-nameOverride, or fullnameOverride. Neither can change later.
+nameOverride: ""
+fullnameOverride: ""
+
 image:
   # The default has a host, so that no node pulls a stranger's image from a public registry.
   repository: localhost/etcdd/etcd
@@ -16,6 +20,8 @@ voters: 0
 # How many pods found the cluster. It cannot change, and `replicas` cannot fall below it.
 founders: 3
 clusterDomain: cluster.local
+# After a lost quorum: the one pod from whose data the cluster continues. Empty it afterwards.
+recoverFrom: ""
 
 # Further flags of etcdd, without the dashes. Quote numbers.
 flags:
@@ -33,10 +39,33 @@ storage:
 tls:
   # For the connections between members. It cannot be switched on or off later.
   peerSecret: ""
-  # For the client port. Clients then need a certificate from its ca.crt.
+  # For the client port.
   serverSecret: ""
   # The client certificate of the hook. With authentication, its CN needs the role root.
   clientSecret: ""
+  # Whether clients need a certificate from the ca.crt of serverSecret.
+  clientCertAuth: true
+  # Lets cert-manager provide the Secrets that are not named above.
+  certManager:
+    enabled: false
+    # Set this to false for an existing release without peerSecret.
+    peers: true
+    # An issuer that signs only for this release, and fills in ca.crt. By default, the chart creates one.
+    issuerRef: {}
+    # Extra names for the server certificate.
+    dnsNames: []
+
+# With a Secret, members enable authentication before they serve their first client.
+auth:
+  rootPasswordSecret: ""
+  rootPasswordKey: password
+
+# Admits only members to the peer port, and only pods with the label NAME-client=true to the client port.
+networkPolicy:
+  enabled: false
+  # More sources for the client port, and those for the metrics port, as in a policy's `from`.
+  clients: []
+  metrics: []
 
 backup:
   # Either a bucket, as in s3://bucket/prefix, or a claim that all pods can write (ReadWriteMany).
@@ -50,10 +79,14 @@ backup:
   restore: false
   # A Secret whose key `identity` is a private key of age. It is mounted only with `restore`.
   identitySecret: ""
+  # Whether a backup's unencrypted temporary files go to the node's disk if the volume lacks the space.
+  spill: true
 
-# The job that sets the wanted members before the pods change.
+# The jobs that run before and after an upgrade or a rollback.
 hook:
   enabled: true
+  # Whether they update broken pods before healthy ones. Helm must be allowed to create a Role for that.
+  guardQuorum: true
   # Keep it below Helm's --timeout, so that the job does not outlive a failed upgrade.
   timeoutSeconds: 280
   # Variables of etcdctl, such as ETCDCTL_USER.
@@ -85,6 +118,8 @@ serviceAccountName: ""
 podAnnotations: {}
 podLabels: {}
 
+# Leaves the user and group IDs to the platform, as OpenShift requires.
+arbitraryUid: false
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

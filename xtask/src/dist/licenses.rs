@@ -9,7 +9,9 @@ use cargo_metadata::{CargoOpt, MetadataCommand};
 
 use super::options::Options;
 use super::programs::Architecture;
-use crate::build::{failed, output, read, top};
+use crate::build::{copy, failed, output, read, top, write};
+
+pub(crate) const DOES: &str = "write only the license files, with the options of dist";
 
 /// The name of the file in archives, images and packages.
 pub(crate) const FILE: &str = "THIRD-PARTY-LICENSES";
@@ -19,6 +21,12 @@ const NAMES: [&str; 5] = ["COPYING", "COPYRIGHT", "LICENCE", "LICENSE", "NOTICE"
 
 /// The bundle of the console's pages. It ends with the licences of its libraries.
 const BUNDLE: &str = "crates/api/console/assets/console.js";
+
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    let options = Options::read(arguments)?;
+    write(&options.output.join(FILE), &text(&options, options.architecture)?)?;
+    copy(&top().join("LICENSE"), &options.output)
+}
 
 /// Lists the libraries with their licences, and then each text with the libraries that have it.
 pub(crate) fn text(options: &Options, architecture: &Architecture) -> Result<String, String> {

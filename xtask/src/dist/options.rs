@@ -14,7 +14,7 @@ pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) const PROFILE: &str = "optimized";
 
 pub(crate) struct Options {
-    architecture: &'static Architecture,
+    pub(super) architecture: &'static Architecture,
     /// Whether the C compiler of this machine builds, so that the programs need its glibc.
     is_native: bool,
     profile: String,
@@ -98,7 +98,9 @@ impl Options {
     pub(crate) fn selection(&self) -> Result<Vec<String>, String> {
         let mut arguments = Vec::from(PROGRAMS.map(|(package, _)| format!("--package={package}")));
         let packages = metadata()?.packages;
-        for feature in self.features.split(',').filter(|feature| !feature.is_empty()) {
+        // Those who use a release cannot add features, and the chart accepts each kind of bucket.
+        let features = self.features.split(',').chain(["azure", "gcs"]);
+        for feature in features.filter(|feature| !feature.is_empty()) {
             // Not every package has every feature.
             let having = packages.iter().filter(|package| {
                 PROGRAMS.iter().any(|(name, _)| *package.name == **name)

@@ -119,6 +119,12 @@ impl Programs {
         minors.max().ok_or_else(|| "the programs name no version of glibc".to_owned())
     }
 
+    /// Whether a program needs the C++ library, as RocksDB does.
+    pub(crate) fn needs_libstdcxx(&self) -> Result<bool, String> {
+        let paths = PROGRAMS.map(|(_, program)| self.folder.join(program));
+        Ok(output(Command::new("readelf").arg("--dynamic").args(paths))?.contains("[libstdc++.so"))
+    }
+
     /// Copies a program without its line tables, which are most of it. The names of functions stay.
     /// The tables go into a file `PROGRAM.debug` in the folder `tables`. Backtraces and profiles
     /// use that file if it lies beside the program.

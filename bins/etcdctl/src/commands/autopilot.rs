@@ -64,7 +64,9 @@ pub(super) fn ask<T>(
         Error::Refused { code: Code::Unimplemented, message, .. }
             if message.starts_with("unknown") =>
         {
-            Failure::feature("this command needs etcdd 0.1.3 or later at the endpoint")
+            let is_newer = message.ends_with(".Ca") || message.ends_with(".Config");
+            let release = if is_newer { "0.1.4" } else { "0.1.3" };
+            Failure::feature(format!("this command needs etcdd {release} or later at the endpoint"))
         }
         Error::Refused { message, .. } => Failure::new(Exit::Error, message),
         error => no_answer(error),
@@ -170,7 +172,7 @@ fn next(registry: &Registry, members: &[MemberStatus]) -> &'static str {
     }
 }
 
-fn set(call: &Call) -> Result<(), Failure> {
+pub(super) fn set(call: &Call) -> Result<(), Failure> {
     call.exactly::<0>("autopilot set accepts no arguments")?;
     let (flags, voters) = (&call.flags, u32::try_from(call.flags.int("voters")).unwrap_or(0));
     if voters == 0 && (flags.given("voters") || !flags.given("members")) {

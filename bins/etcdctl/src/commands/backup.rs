@@ -22,7 +22,11 @@ use crate::signals::until_signal;
 
 pub(crate) static S3_FLAGS: [Flag; 4] = [
     Flag::new("s3-cacert", FlagType::String, "PEM file with CAs for S3; if empty, AWS_CA_BUNDLE"),
-    Flag::new("s3-endpoint", FlagType::String, "URL of the S3 server; if empty, AWS_ENDPOINT_URL"),
+    Flag::new(
+        "s3-endpoint",
+        FlagType::String,
+        "URL of the S3 server; if empty, AWS_ENDPOINT_URL_S3",
+    ),
     Flag::new(
         "s3-region",
         FlagType::String,

@@ -1,12 +1,16 @@
 //! The commands of `token` and `cert`. etcd's `etcdctl` does not have them.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use client::{Client, Code, Consistency, Error, Reason};
 use jiff::Timestamp;
+use pki::bundle;
 use proto::autopilotpb::{self as pb, RevokeRequest};
 use proto::message;
 use serde_json::json;
+use tls::ParsedCertificate;
 
 use super::autopilot::{ask, cluster, show, tabulate, time};
 use crate::call::Call;
@@ -48,10 +52,17 @@ pub(crate) static CERT: [Command; 3] = [
             "use kubeadm's names of files, and grant the role root",
         ),
         LIFE.default("365d"),
+        Flag::new("no-common-name", FlagType::Bool, "log in as no user, as grpc-proxy needs"),
         Flag::new("prefix", FlagType::Strings, "let the user read and write below these prefixes"),
+        Flag::new("renew", FlagType::Bool, "renew the files in place if that is due; for a timer"),
         Flag::new("role", FlagType::Strings, "grant these existing roles to the user"),
     ]),
-    Command::new("list", "", "Lists the certificates that have not expired.", list_certificates),
+    Command::new("list", "", "Lists the certificates that have not expired.", list_certificates)
+        .flags(&[Flag::new(
+            "all",
+            FlagType::Bool,
+            "also show which have been replaced or have expired",
+        )]),
     Command::new(
         "revoke",
         "<serial | user>",
@@ -91,42 +102,95 @@ fn revoke_token(call: &Call) -> Result<(), Failure> {
 
 fn issue(call: &Call) -> Result<(), Failure> {
     let [user] = call.exactly("cert issue expects one argument <user>")?;
-    let (user, key, flags) = (exact_name(user)?, pki::Key::generate()?, &call.flags);
-    if flags.strings("prefix").iter().any(String::is_empty) {
-        return Err(Failure::arguments("an empty --prefix would allow all keys; use --role root"));
-    }
+    let (user, flags) = (exact_name(user)?, &call.flags);
     let paths = paths(call, user);
-    let request = message!(pb::CertIssueRequest {
-        user: user.to_owned(),
-        public_key: key.public().into(),
-        life_seconds: life_seconds(call)
-    });
+    let (request, key) = prepare(call, user, &paths)?;
     let issued = ask(call, async |client| {
         for role in flags.strings("role").iter().filter(|role| *role != "root") {
             client.role(role).await?;
         }
-        sign(&client, request).await
+        // An older release would ignore these wishes, and it lacks this call.
+        if request.is_renewal || request.is_anonymous {
+            client.ca_status(Default::default()).await?;
+        }
+        at_voter(&client, async |voter| voter.cert_issue(request.clone()).await).await
     })?;
-    let listed = issued.certificate.unwrap_or_default();
-    let written = write(&paths, [&issued.authority_pem, &key.reveal(), &issued.certificate_pem]);
-    if written.is_err() {
-        let request = message!(RevokeRequest { name: listed.serial });
+    let (listed, is_new) =
+        (issued.certificate.clone().unwrap_or_default(), !issued.certificate_pem.is_empty());
+    let written = write(&paths, &issued, Some(&key).filter(|_| !request.is_renewal));
+    if written.is_err() && is_new {
+        let request = message!(RevokeRequest { name: listed.serial.clone() });
         ask(call, async |client| client.cert_revoke(request).await)?;
-        return written;
     }
-    if ask(call, async |client| grant(call, &client, user).await)?.is_empty() {
+    let has_changed = written?;
+    // A timer must not grant again what an operator has taken away.
+    if !request.is_renewal
+        && !request.is_anonymous
+        && ask(call, async |client| grant(call, &client, user).await)?.is_empty()
+    {
         eprintln!("Warning: the user has no role yet; see `etcdctl user grant-role`");
     }
     let [authority, key, certificate] = paths.map(|path| path.display().to_string());
     let (serial, expires) = (listed.serial, time(listed.expires));
+    let note = if is_new { "" } else { ", and needs no renewal yet" };
     let simple = format!(
-        "Certificate {serial} is valid until {expires}\nauthority:   {authority}\n\
+        "Certificate {serial} is valid until {expires}{note}\nauthority:   {authority}\n\
          certificate: {certificate}\nkey:         {key}"
     );
     let json = json!({
         "serial": serial, "expires": expires, "cacert": authority, "cert": certificate, "key": key,
+        "changed": has_changed,
     });
     show(call, &simple, &json)
+}
+
+/// The request and its key. A renewal keeps the key, so that no reader finds half a pair.
+fn prepare(
+    call: &Call,
+    user: &str,
+    [_, key, certificate]: &[PathBuf; 3],
+) -> Result<(pb::CertIssueRequest, pki::Key), Failure> {
+    let flags = &call.flags;
+    if flags.strings("prefix").iter().any(String::is_empty) {
+        return Err(Failure::arguments("an empty --prefix would allow all keys; use --role root"));
+    }
+    let mut request = message!(pb::CertIssueRequest {
+        user: user.to_owned(),
+        life_seconds: life_seconds(call),
+        is_anonymous: flags.bool("no-common-name"),
+        is_renewal: flags.bool("renew")
+    });
+    if request.is_anonymous && ["kubeadm", "prefix", "role"].iter().any(|it| flags.given(it)) {
+        return Err(Failure::arguments("a certificate with --no-common-name has no permissions"));
+    }
+    let former = ParsedCertificate::from_file(certificate).map(|mut chain| chain.swap_remove(0));
+    // Different users can have the same file name.
+    let owner = former.as_ref().map(|it| it.names().common_name).unwrap_or_default();
+    if !["", user].contains(&&*owner) && !flags.bool("kubeadm") {
+        let why = format!("{} belongs to the user {owner:?}", certificate.display());
+        return Err(Failure::arguments(format!("{why}; choose another --dir")));
+    }
+    request.former_pem = bundle::encode(&former);
+    let key = if request.is_renewal {
+        let former = former.map_err(|why| {
+            Failure::arguments(format!("there is nothing to renew: {why}; check --dir"))
+        })?;
+        request.is_anonymous = former.names().common_name.is_empty();
+        if !flags.given(LIFE.name) {
+            request.life_seconds = seconds(pki::life_of(&former));
+        }
+        let mismatch = || {
+            Failure::arguments(format!(
+                "{} does not match its certificate; omit --renew",
+                key.display()
+            ))
+        };
+        pki::Key::of(&former, &pki::read(key)?).ok_or_else(mismatch)?
+    } else {
+        pki::Key::generate()?
+    };
+    request.public_key = key.public().into();
+    Ok((request, key))
 }
 
 /// The files for the authority, the key and the certificate.
@@ -143,28 +207,54 @@ fn paths(call: &Call, user: &str) -> [PathBuf; 3] {
         .map(|it| directory.join(it))
 }
 
-/// Replaces the files of an earlier certificate, but not those of another cluster.
-fn write(paths: &[PathBuf; 3], texts: [&str; 3]) -> Result<(), Failure> {
-    let authority = &paths[0];
-    if authority.exists() && pki::read(authority)? != texts[0] {
+/// Replaces the files of an earlier certificate, but not those of another cluster. Returns whether
+/// a file has changed.
+fn write(
+    [authority, key_file, certificate]: &[PathBuf; 3],
+    issued: &pb::CertIssueResponse,
+    key: Option<&pki::Key>,
+) -> Result<bool, Failure> {
+    let present = if authority.exists() { pki::read(authority)? } else { String::new() };
+    let known = bundle::parse(&[&*issued.authority_pem, &issued.retired_pem].concat());
+    let (shared, foreign): (Vec<_>, Vec<_>) = bundle::parse(&present)
+        .into_iter()
+        .partition(|ca| known.iter().any(|it| it.public_key() == ca.public_key()));
+    // Two clusters can have the same root.
+    let is_issuer = |ca: &ParsedCertificate| {
+        known.iter().any(|it| it.public_key() != ca.public_key() && it.is_signed_by(ca))
+    };
+    if !present.is_empty()
+        && (shared.is_empty() || !foreign.is_empty() && shared.iter().all(is_issuer))
+    {
         let why = format!("{} has another authority; choose another --dir", authority.display());
         return Err(Failure::arguments(why));
     }
     authority.parent().map_or(Ok(()), pki::make_directory)?;
-    let missing = paths.iter().zip(texts).skip(authority.exists().into());
-    Ok(missing.into_iter().try_for_each(|(path, text)| pki::write(path, text))?)
+    let trusted = bundle::update(&present, &issued.authority_pem, &issued.retired_pem);
+    // In a machine's directory, this file decides who can log in, and the member maintains it.
+    let is_machines =
+        authority.with_file_name(pki::MachineDir::CONFIGURATION).exists() && !present.is_empty();
+    let files = [
+        (authority, Some(trusted).filter(|text| *text != present && !is_machines)),
+        (key_file, key.map(pki::Key::reveal)),
+        (certificate, Some(issued.certificate_pem.clone()).filter(|text| !text.is_empty())),
+    ];
+    for (path, text) in &files {
+        text.iter().try_for_each(|text| pki::replace(path, text))?;
+    }
+    Ok(files.iter().any(|(_, text)| text.is_some()))
 }
 
 /// A replica cannot sign, so the voters are tried next.
-async fn sign(
+pub(super) async fn at_voter<T>(
     client: &Client,
-    request: pb::CertIssueRequest,
-) -> Result<pb::CertIssueResponse, Error> {
-    match client.cert_issue(request.clone()).await {
+    call: impl AsyncFn(&Client) -> Result<T, Error>,
+) -> Result<T, Error> {
+    match call(client).await {
         Err(Error::Refused { code: Code::FailedPrecondition, .. }) => {
             let members = client.members(Consistency::Linearizable).await?.members.into_iter();
             let urls = members.filter(|it| !it.is_learner).flat_map(|voter| voter.client_urls);
-            client.separate(urls.collect())?.cert_issue(request).await
+            call(&client.separate(urls.collect())?).await
         }
         outcome => outcome,
     }
@@ -193,10 +283,19 @@ async fn grant(call: &Call, client: &Client, user: &str) -> Result<Vec<String>, 
 
 fn list_certificates(call: &Call) -> Result<(), Failure> {
     call.exactly::<0>("cert list accepts no arguments")?;
-    let all = cluster(call)?.0.certificates.into_iter().filter(|it| is_future(it.expires));
-    let state = |is_revoked| if is_revoked { "revoked" } else { "valid" }.to_owned();
-    let rows =
-        Vec::from_iter(all.map(|it| [it.serial, it.user, time(it.expires), state(it.is_revoked)]));
+    let (registry, _) = cluster(call)?;
+    let in_use = BTreeSet::from_iter(registry.certificates_in_use().map(|it| &it.serial));
+    let row = |it: &pb::Certificate| {
+        let state = match (is_future(it.expires), in_use.contains(&it.serial)) {
+            (false, _) if !call.flags.bool("all") => return None,
+            _ if it.is_revoked => "revoked",
+            (_, false) if call.flags.bool("all") => "replaced",
+            (false, _) => "expired",
+            (true, _) => "valid",
+        };
+        Some([it.serial.clone(), it.user.clone(), time(it.expires), state.to_owned()])
+    };
+    let rows = Vec::from_iter(registry.certificates.iter().filter_map(row));
     let (table, json) = tabulate(["SERIAL", "USER", "EXPIRES", "STATE"], &rows);
     show(call, &table, &json)
 }
@@ -209,7 +308,11 @@ fn revoke_certificate(call: &Call) -> Result<(), Failure> {
 }
 
 fn life_seconds(call: &Call) -> i64 {
-    call.flags.duration(LIFE.name).as_secs().try_into().unwrap_or(i64::MAX)
+    seconds(call.flags.duration(LIFE.name))
+}
+
+fn seconds(span: Duration) -> i64 {
+    span.as_secs().try_into().unwrap_or(i64::MAX)
 }
 
 fn is_future(seconds: i64) -> bool {

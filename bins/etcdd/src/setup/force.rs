@@ -42,7 +42,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         return Err(certificates::KEYS_MISSING.into());
     }
     if let Ok((url, greeting)) =
-        enrolment::greet(&directory.peers()?, &directory.fingerprint()?).await
+        enrolment::greet(&directory.peers()?, &directory.ca_state()?.fingerprints()).await
         && greeting.has_quorum
     {
         return Err(format!("the cluster still works at {url}; omit --{FLAG}"));

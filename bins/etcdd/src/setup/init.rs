@@ -7,21 +7,26 @@
 use std::path::Path;
 use std::time::Duration;
 
-use autopilot::{Heritage, Pilot, VOTERS_MAX, backups, enrolment, lineage};
+use autopilot::{Pilot, VOTERS_MAX, certificates, enrolment, lineage, machines, settings};
 use backup::Manifest;
 use client::{Client, Reason};
 use cmdline::flags::{Flag, FlagType};
-use member::{BackupConfig, Config, Member, RestoreConfig};
-use pki::{Authorities, Authority, Credential};
+use member::{Config, Member};
+use pki::{Authorities, Authority, CaState, ClusterCache, Credential, Keyring, MachineDir};
 use proto::autopilotpb::TokenCreateRequest;
 use services::{Autopilot, Caller};
 
 use super::launch::{self, quoted};
+use super::restore::{self, Source};
 use super::site::{self, MemberFlags, Site, say};
 
-pub(super) static FLAGS: [Flag; 16] = [
+pub(super) static FLAGS: [Flag; 17] = [
     site::ADDRESS,
-    Flag::new("authority-cert", FlagType::String, "PEM file of an existing authority for clients"),
+    Flag::new(
+        "authority-cert",
+        FlagType::String,
+        "PEM file of an existing CA for clients, with its chain",
+    ),
     Flag::new("authority-key", FlagType::String, "PEM file with its key"),
     site::DATA_DIR,
     site::DIR,
@@ -42,6 +47,7 @@ pub(super) static FLAGS: [Flag; 16] = [
     Flag::new("skip-hash-check", FlagType::Bool, "accept a state that lacks the recorded HashKV"),
     site::START,
     Flag::new("time", FlagType::String, "restore the last backup up to this RFC 3339 time"),
+    site::TLS_SAN,
     Flag::new(
         "token-file",
         FlagType::String,
@@ -49,9 +55,6 @@ pub(super) static FLAGS: [Flag; 16] = [
     ),
     Flag::new("voters", FlagType::Int, "wanted number of voters").default("3"),
 ];
-
-/// This file exists from the first change to the last. It names the target of a restore.
-const UNFINISHED: &str = "unfinished";
 
 /// This file names the target from which the machine was restored.
 const RESTORED: &str = "restored";
@@ -62,15 +65,6 @@ const TOKEN_LIFE: Duration = Duration::from_secs(24 * 3_600);
 /// The flags that only a restore uses.
 const RESTORE_FLAGS: [&str; 6] =
     ["identity-file", "number", "restore", "rev", "skip-hash-check", "time"];
-
-/// The backup that is restored.
-struct Source {
-    config: BackupConfig,
-    backup: Manifest,
-    newest: Manifest,
-    restore: RestoreConfig,
-    heritage: Option<Heritage>,
-}
 
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, target) =
@@ -84,33 +78,53 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     };
     let is_noted = |file| pki::read(&directory.file(file)).is_ok_and(|noted| noted == note);
     // After a failed restore, the operator may have put the former data back.
-    let is_resumed = is_noted(UNFINISHED) && !lineage::has_served(&site.data_dir);
-    let is_done = target.is_empty() || is_noted(RESTORED) && site.has_data();
+    let is_resumed = is_noted(MachineDir::UNFINISHED) && !lineage::has_served(&site.data_dir);
+    // The data of a drill must not pass for the result of a later, real restore.
+    let is_drill = site.given.get("backup-target").is_some_and(|own| *own != target);
+    let result = if is_drill { format!("{note}\ndrill") } else { note.clone() };
+    let is_restored =
+        pki::read(&directory.file(RESTORED)).is_ok_and(|it| it == note || it == result);
+    let is_done = target.is_empty() || is_restored && site.has_data();
     if site.configuration().exists() && !is_resumed && is_done {
-        return site.report_set_up();
+        return repeat(site);
     }
     // An interrupted restore can leave a log in `--wal-dir`.
     if !is_resumed || !target.is_empty() && !site.data_dir.join("member").exists() {
         site.check_no_data()?;
     }
-    let (credential, mut shared) = (site.credential(None)?, site.shared());
+    let (mut credential, mut shared) = (site.credential(None)?, site.shared());
     if !target.is_empty() {
         shared.entry("backup-target".into()).or_insert(target.clone());
     }
-    let config = site::parse(&site.member_flags(&credential, &shared)?)?;
-    let source = examine_backups(site, &config, &target).await?;
-    let authorities = choose_authorities(site, source.as_ref()).await?;
+    let mut overrides = directory.cache().settings;
+    overrides.retain(|name, value| {
+        name == "backup-target" && !value.is_empty() && !site.given.contains_key(name)
+    });
+    let config =
+        site::parse(&site.member_flags(&credential, &shared)?)?.with_live_settings(&overrides)?;
+    let source = restore::examine_backups(site, &config, &target).await?;
+    let keyring = choose_authorities(site, source.as_ref()).await?;
+    // A machine that was removed can restore, but its former certificates stay revoked.
+    let (hash, heritage) =
+        (pki::hash(&credential.secret), source.as_ref().and_then(|it| it.heritage.as_ref()));
+    if keyring.state.excludes(&hash)
+        || heritage.is_some_and(|it| it.revoked_machines.contains(&hash))
+    {
+        credential.secret = pki::new_secret();
+    }
+    let profile = autopilot::profile(&config, &credential)?;
+    keyring.check(&credential, &profile)?;
     match launch::check_target(site, &config).await {
         Err(why) if source.is_some() => eprintln!("Warning: {why}"),
         checked => checked?,
     }
     if let Some(source) = &source {
-        check_takeover(site, source, &credential)?;
+        restore::check_takeover(site, source, &credential)?;
         // A member that waits keeps running if another machine restores, and then joins that one.
         if !launch::has_unit(site) || !site.configuration().exists() {
             site::check_reachable(&credential).await?;
         }
-        reserve(&config, source, &credential).await?;
+        restore::reserve(&config, source, &credential).await?;
     }
     if site.configuration().exists() {
         launch::stop_unit(site)?;
@@ -118,17 +132,56 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     site::check_reachable(&credential).await?;
 
     pki::make_directory(&directory.0)?;
-    directory.set(UNFINISHED, Some(&note))?;
+    directory.set(MachineDir::UNFINISHED, Some(&note))?;
     directory.set_credential(Some(&credential))?;
-    directory.renew(&authorities, config.cluster.autopilot.certificate_life)?;
+    directory.renew(&keyring, &profile)?;
     if !site.configuration().exists() {
         directory.set_peers(std::slice::from_ref(&credential.peer_url))?;
     }
-    let member = Member::start(as_founder(&config, source.as_ref())).await;
-    let member = member.map_err(|error| error.to_string())?;
-    let pilot = Pilot::new(member.handle(), &config);
+    bootstrap(site, &config, &shared, source.as_ref()).await?;
+    directory.set(RESTORED, source.is_some().then_some(&result))?;
+    Ok(directory.set(MachineDir::UNFINISHED, None)?)
+}
+
+/// On a machine that is set up, only an expired client CA is replaced. No client can connect then
+/// to start a rotation. The member passes the new CA on to the others.
+fn repeat(site: &Site<'_>) -> Result<(), String> {
+    let directory = &site.directory;
+    if site.flags.given("authority-cert")
+        && directory.can_sign()
+        && directory.ca_state().is_ok_and(|it| it.has_expired())
+    {
+        // The member must start even so, to get the new CA from another machine.
+        let Ok(ca) = given_ca(site).inspect_err(|why| eprintln!("Warning: {why}")) else {
+            return site.report_set_up();
+        };
+        let mut keyring = directory.keyring()?.with_client_ca(ca)?;
+        keyring.state.version += 1;
+        let profile = certificates::wanted_profile(directory, &site::parse(&site.stored()?)?);
+        directory.renew(&keyring, &profile.map_err(|error| error.to_string())?)?;
+        return say("Replaced the expired CA. Run `etcdctl cert issue --renew` for each client.");
+    }
+    launch::verify_if_new(site).and_then(|()| site.report_set_up())
+}
+
+fn given_ca(site: &Site<'_>) -> Result<Authority, pki::Error> {
+    let file = |flag| pki::read(Path::new(site.flags.string(flag)));
+    Authority::adopt(&file("authority-cert")?, &file("authority-key")?)
+}
+
+/// Creates the member's data and its configuration.
+async fn bootstrap(
+    site: &Site<'_>,
+    config: &Config,
+    shared: &MemberFlags,
+    source: Option<&Source>,
+) -> Result<(), String> {
+    launch::make_directories(config)?;
+    let member =
+        Member::start(as_founder(config, source)).await.map_err(|error| error.to_string())?;
+    let (pilot, credential) = (Pilot::new(member.handle(), config), site.directory.credential()?);
     secure(&member).await?;
-    let shared = register(site, &pilot, (&credential, &shared), source.as_ref()).await?;
+    let (shared, settings) = register(site, &pilot, (&credential, config, shared), source).await?;
     let request =
         proto::message!(TokenCreateRequest { life_seconds: TOKEN_LIFE.as_secs().cast_signed() });
     let token = pilot.token_create(&Caller::default(), request).await;
@@ -136,10 +189,14 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     member.stop().await.map_err(|error| error.to_string())?;
 
     let flags = site.member_flags(&credential, &shared)?;
-    report(site, &flags, source.as_ref(), &token)?;
+    site.directory.set_cache(&ClusterCache { settings, has_unique_serials: true })?;
+    // A restore brings further SANs.
+    certificates::renew_if_due(&site.directory, &site::parse(&flags)?)
+        .await
+        .map_err(|error| error.to_string())?;
     site.write_configuration(&flags)?;
-    directory.set(RESTORED, source.is_some().then_some(&note))?;
-    Ok(directory.set(UNFINISHED, None)?)
+    launch::verify_if_new(site)?;
+    report(site, &flags, source, &token)
 }
 
 fn check_arguments(Site { flags, arguments, .. }: &Site<'_>) -> Result<(), String> {
@@ -158,94 +215,58 @@ fn check_arguments(Site { flags, arguments, .. }: &Site<'_>) -> Result<(), Strin
     })
 }
 
-/// Finds the backup to restore, and tries the key. Without a restore, there must be no backup.
-async fn examine_backups(
-    site: &Site<'_>,
-    config: &Config,
-    target: &str,
-) -> Result<Option<Source>, String> {
-    let Some(mut config) = config.cluster.autopilot.backups.clone() else {
-        return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
-    };
-    if config.target != target && !site.has_data() && backups::has_any(&config).await? {
-        let advice = match target {
-            "" => "continue from them with --restore, or choose another target",
-            _ => {
-                "the restored cluster cannot continue them; compare both with `etcdctl backup \
-                  list`, and name the restored or an empty target in `-- --backup-target=TARGET`"
-            }
-        };
-        return Err(format!("{} has backups; {advice}", config.target));
-    }
-    if target.is_empty() {
-        return Ok(None);
-    }
-    let continues_source = config.target == target;
-    let identity_file = Some(site.flags.string("identity-file")).filter(|path| !path.is_empty());
-    (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
-    config.saves = false;
-    let store = backups::open_to_restore(&config)?;
-    let (flags, mut restore) = (site.flags, RestoreConfig::default());
-    [restore.number, restore.revision] =
-        ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
-    restore.time = flags.given("time").then(|| flags.string("time").to_owned());
-    (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
-    let point = backups::restore_point(&restore)?;
-    let backup = backup::select(&store, point).await?;
-    // The source's cluster may add a backup meanwhile.
-    (restore.number, restore.time) = (Some(backup.number.cast_signed()), None);
-    let newest = backup::newest_readable(&store).await?.unwrap_or_else(|| backup.clone());
-    // The command may be left over in a container's configuration.
-    if continues_source && !site.has_data() && backups::is_repeated(&backup, point, &newest) {
-        return Err(format!(
-            "{target} has later backups, which may be of a cluster that was restored before from \
-             this point; to keep their writes, omit --time, --rev and --number; to discard them, \
-             name an empty target in `-- --backup-target=TARGET`"
-        ));
-    }
-    let sealed = Some(store.authorities(&backup)?).filter(|text| !text.is_empty());
-    let heritage = sealed.as_deref().map(serde_json::from_str).transpose();
-    let heritage = heritage.map_err(|_| "the authorities in the backup are malformed")?;
-    Ok(Some(Source { config, backup, newest, restore, heritage }))
-}
-
-/// The authorities of the backup or of this machine, or new ones. Fails if their cluster works.
-async fn choose_authorities(
-    site: &Site<'_>,
-    source: Option<&Source>,
-) -> Result<Authorities, String> {
+/// The newest CAs of the backups and of this machine, or new ones. Fails if their cluster works.
+async fn choose_authorities(site: &Site<'_>, source: Option<&Source>) -> Result<Keyring, String> {
     let (directory, heritage) = (&site.directory, source.and_then(|it| it.heritage.as_ref()));
-    let file = |flag| pki::read(Path::new(site.flags.string(flag)));
-    let mut authorities = match heritage {
-        Some(heritage) => heritage.authorities.clone(),
-        None if directory.can_sign() => directory.authorities()?,
+    let own = directory.ca_state().ok();
+    let given = site.flags.given("authority-cert").then(|| given_ca(site)).transpose()?;
+    let mut keyring = match heritage.map(autopilot::Heritage::keyring) {
+        Some(saved) if own.as_ref().is_none_or(|own| !own.succeeds(&saved.state)) => saved,
+        saved if directory.can_sign() => {
+            if saved.is_some() {
+                eprintln!(
+                    "Warning: using this machine's CAs, which are newer than the backup's; if \
+                     they are from a drill, restore again without {}",
+                    directory.0.display()
+                );
+            }
+            directory.keyring()?
+        }
+        Some(_) => {
+            return Err(format!(
+                "the backup is from before a CA rotation, and this machine lacks the new keys; \
+                 restore on a former voter, or move {} away to return to the old CAs",
+                directory.0.display()
+            ));
+        }
         None => {
             if source.is_some() {
                 say("The backup has no authorities, so all certificates must be issued again.")?;
             }
-            let clients = Authority::generate("etcdd clients")?;
-            Authorities { clients, peers: Authority::generate("etcdd peers")? }
+            Authorities::generate(given.clone())?.into()
         }
     };
-    if site.flags.given("authority-cert") {
-        authorities.clients = Authority::adopt(&file("authority-cert")?, &file("authority-key")?)?;
+    if let Some(ca) = given {
+        keyring = keyring.with_client_ca(ca)?;
     }
-    let mut fingerprint = Authority::fingerprint(&authorities.peers.certificate)?;
+    let mut fingerprints = keyring.state.fingerprints();
     // Machines may have joined after the restored point.
     let later = source.iter().flat_map(|it| it.newest.peer_urls());
     let peers = heritage.iter().flat_map(|it| &it.peers).chain(later);
     let mut peers = Vec::from_iter(peers.filter_map(|url| url.parse().ok()));
-    if site.configuration().exists() {
-        if heritage.is_some() && directory.fingerprint()? != fingerprint {
+    if let Some(own) = own.filter(|_| {
+        site.configuration().exists() || !directory.file(MachineDir::UNFINISHED).exists()
+    }) {
+        if heritage.is_some() && !fingerprints.contains(&own.fingerprint()?) {
             return Err(format!(
                 "{} belongs to another cluster than the backup",
                 directory.0.display()
             ));
         }
-        fingerprint = directory.fingerprint()?;
+        fingerprints.extend(own.fingerprints());
         peers.extend(directory.peers()?);
     }
-    match enrolment::greet(&peers, &fingerprint).await {
+    match enrolment::greet(&peers, &fingerprints).await {
         Ok((url, greeting)) if greeting.has_quorum => Err(format!(
             "the cluster still works at {url}; use `etcdd join`, or stop all its members first"
         )),
@@ -254,35 +275,7 @@ async fn choose_authorities(
             "this machine was restored before, and {url} still has data; use `etcdd join`, or \
              stop that member first"
         )),
-        _ => Ok(authorities),
-    }
-}
-
-/// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
-fn check_takeover(site: &Site<'_>, source: &Source, own: &Credential) -> Result<(), String> {
-    let is_former = site.configuration().exists()
-        || source.heritage.iter().any(|it| it.peers.contains(&own.peer_url));
-    if is_former || site.given.contains_key("backup-target") {
-        return Ok(());
-    }
-    Err(format!(
-        "this is a new machine, so the saved cluster may still run; if that is lost, add `-- \
-         --backup-target={}` to continue its backups; for a rehearsal, name another target",
-        quoted(&source.config.target)?
-    ))
-}
-
-/// Lets only one machine restore a backup. Each one would found a cluster of its own.
-async fn reserve(config: &Config, source: &Source, own: &Credential) -> Result<(), String> {
-    let store = backups::open(config.cluster.autopilot.backups.as_ref().unwrap_or(&source.config))?;
-    match store.reserve_restore(&source.newest, &own.peer_url).await {
-        Ok(None) => Ok(()),
-        Ok(Some((first, file))) => Err(format!(
-            "{first} restores this backup, and only one machine may; run `etcdd join` here, or \
-             delete {file} if that machine is gone for good"
-        )),
-        // A target that is full or read-only must not prevent a restore.
-        Err(error) => say(&format!("Make sure that no other machine restores: {error}")),
+        _ => Ok(keyring),
     }
 }
 
@@ -317,30 +310,31 @@ async fn secure(member: &Member) -> Result<(), String> {
     client.auth_enable().await.map(drop).or_else(unless_present)
 }
 
-/// Stores this machine and the settings. Returns the flags that all machines share.
+/// Stores this machine and the settings. Returns the inherited flags and the shared settings.
 async fn register(
     site: &Site<'_>,
     pilot: &Pilot,
-    (credential, shared): (&Credential, &MemberFlags),
+    (credential, config, shared): (&Credential, &Config, &MemberFlags),
     source: Option<&Source>,
-) -> Result<MemberFlags, String> {
+) -> Result<(MemberFlags, MemberFlags), String> {
     let voters = u32::try_from(site.flags.int("voters")).expect("the number is checked");
+    let own = site.directory.ca_state()?;
     let registered = pilot.change(|registry, _| {
         if site.flags.given("voters") || registry.machines.is_empty() {
             registry.voters = voters;
         }
         registry.names.clear();
-        enrolment::register(registry, credential);
-        if let Some(Source { backup, newest, .. }) = source {
-            // This fences the members of an earlier restore, whose timeline is no ancestor.
-            newest.history().clone_into(&mut registry.restored_from);
-            // The key of an earlier backup may have been retired since.
-            if let Some(backup) = [newest, backup].iter().find(|it| !it.recipients().is_empty()) {
-                registry.flags.insert("backup-encrypt-to".into(), backup.recipients().join(","));
-            }
+        machines::register(registry, credential);
+        if serde_json::from_str::<CaState>(&registry.ca_state).is_ok_and(|it| it.succeeds(&own)) {
+            eprintln!("Warning: this machine has missed a CA rotation, so the old CAs return.");
+        }
+        machines::adopt_ca_state(registry, &own);
+        if let Some(source) = source {
+            let restored = restore::update_registry(site, source, config, registry);
+            settings::store(registry, config, restored)?;
         }
         registry.flags.extend(shared.clone());
-        Ok(registry.flags.clone())
+        Ok((registry.flags.clone(), registry.settings.clone()))
     });
     registered.await.map_err(|status| status.message().to_owned())
 }
@@ -359,7 +353,10 @@ fn report(
         None => "Founded a cluster".to_owned(),
     };
     if let Some(source) = source {
-        report_consequences(site, flags, source)?;
+        restore::report_consequences(source)?;
+    }
+    for (name, _) in site.given.iter().filter(|(name, value)| !config::is_inherited(name, value)) {
+        eprintln!("Note: --{name} applies only to this machine.");
     }
     let argument = match site.flags.string("token-file") {
         "" => quoted(token)?,
@@ -375,23 +372,4 @@ fn report(
         flags["advertise-client-urls"],
         TOKEN_LIFE.as_secs() / 3_600
     ))
-}
-
-fn report_consequences(
-    site: &Site<'_>,
-    flags: &MemberFlags,
-    source: &Source,
-) -> Result<(), String> {
-    say("Former machines may have newer data. Before one joins, stop its member, and move its \
-         data directory away.")?;
-    if flags.get("backup-target") != Some(&source.config.target) {
-        let file = site.configuration();
-        say(&format!("They keep their backup target, so change it as in {}.", file.display()))?;
-    }
-    if source.backup.number != source.newest.number {
-        say(
-            "Warning: later revocations, and changes to users and roles, are undone; repeat them.",
-        )?;
-    }
-    Ok(())
 }

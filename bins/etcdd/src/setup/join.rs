@@ -2,25 +2,30 @@
 
 use std::fs;
 use std::path::Path;
+use std::slice;
 use std::time::Duration;
 
-use autopilot::enrolment::{self, EnrolmentError};
-use autopilot::lineage;
+use autopilot::certificates;
+use autopilot::enrolment::{self, ApplyOptions, EnrolmentError};
+use autopilot::lineage::{self, Greeting};
 use cmdline::flags::{Flag, FlagType};
-use pki::{MachineDir, Token};
+use pki::{Authority, MachineDir, Token};
 use tokio::time::{Instant, sleep};
+use urls::Url;
 
 use super::launch;
 use super::site::{self, MemberFlags, Site, say};
 
-pub(super) static FLAGS: [Flag; 8] = [
+pub(super) static FLAGS: [Flag; 10] = [
     site::ADDRESS,
     site::DATA_DIR,
     site::DIR,
     site::NAME,
     site::PORT,
+    Flag::new("replace", FlagType::Bool, "remove a stopped machine that has the same name"),
     site::START,
-    Flag::new("timeout", FlagType::Duration, "how long to wait for the cluster").default("30s"),
+    site::TIMEOUT,
+    site::TLS_SAN,
     Flag::new(
         "token-file",
         FlagType::String,
@@ -36,7 +41,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let file = Path::new(site.flags.string("token-file"));
     let is_set_up = site.configuration().exists();
     if is_set_up && site.arguments.is_empty() && !file.exists() {
-        return site.report_set_up();
+        return launch::verify_if_new(site).and_then(|()| site.report_set_up());
     }
     let token: Token = match (&site.arguments[..], site.flags.given("token-file")) {
         ([text], false) => text.parse()?,
@@ -45,27 +50,38 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         }
         _ => return Err("join needs one token or --token-file; see `etcdctl token create`".into()),
     };
-    let has_authority =
-        directory.has_credential() && directory.file(MachineDir::PEER_AUTHORITY).exists();
-    if has_authority && directory.fingerprint()? != token.authority {
-        let path = directory.0.display();
-        return Err(format!(
-            "{path} belongs to another cluster than the token; move it away first"
-        ));
-    }
+    let has_missed_rotation = check_cluster(site, &token, deadline).await?;
     if is_set_up {
-        return refresh(site, &token).await;
+        // The command may be left over in a container's configuration.
+        if has_missed_rotation || directory.ca_state()?.fingerprint()? == token.authority {
+            lineage::check_same(directory, &site.data_dir, &token.peers).await?;
+            if has_missed_rotation
+                || !site.has_data()
+                || site::bind(&site.credential(None)?).is_ok()
+            {
+                refresh(site, &token).await?;
+            }
+        } else {
+            eprintln!(
+                "Warning: ignoring the token, which names a CA that this machine does not use; if \
+                 the cluster has returned to old CAs, move {} away, and join again",
+                directory.0.display()
+            );
+        }
+        return launch::verify_if_new(site).and_then(|()| site.report_set_up());
     }
     site.check_no_data()?;
-    let greeted =
-        patiently(deadline, async || enrolment::greet(&token.peers, &token.authority).await);
-    let (peer, greeting) = greeted.await.map_err(described)?;
+    enroll(site, &token, deadline).await
+}
+
+async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(), String> {
+    let (directory, (peer, greeting)) = (&site.directory, greet(token, deadline).await?);
     let credential = site.credential(Some(&peer))?;
     site::check_reachable(&credential).await?;
     // These may need flags that only the cluster knows.
     let mut own = site.member_flags(&credential, &MemberFlags::new())?;
     own.retain(|name, _| !name.starts_with("backup-"));
-    site::parse(&own)?;
+    let sans = site::parse(&own)?.cluster.autopilot.sans;
 
     // The credential is stored before it is sent, so the cluster recognizes a repeated attempt.
     let is_new = !directory.0.exists();
@@ -73,55 +89,100 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     directory.set(MachineDir::PEER_AUTHORITY, Some(&greeting.authority))?;
     directory.set_credential(Some(&credential))?;
     let peers = [&[peer], &token.peers[..]].concat();
-    let shared = patiently(deadline, async || {
-        enrolment::apply(directory, &site.data_dir, &peers, Some(&token.secret)).await
+    let facts = patiently(deadline, async || {
+        let (token_secret, replaces) = (Some(token.secret.clone()), site.flags.bool("replace"));
+        let options = ApplyOptions { token_secret, replaces, sans: sans.clone() };
+        enrolment::apply(directory, &site.data_dir, &peers, options).await
     })
     .await;
-    if matches!(shared, Err(EnrolmentError::Refused(_) | EnrolmentError::Revoked)) {
+    if matches!(facts, Err(EnrolmentError::Refused(_) | EnrolmentError::Revoked)) {
         directory.set_credential(None)?;
         directory.set(MachineDir::PEER_AUTHORITY, None)?;
         if is_new {
             fs::remove_dir(&directory.0).map_err(|error| error.to_string())?;
         }
     }
-    let flags = site.member_flags(&credential, &shared.map_err(described)?)?;
+    let facts = facts.map_err(described)?;
+    let flags = site.member_flags(&credential, &facts.flags)?;
+    let (config, settings) = (site::parse(&flags)?, directory.cache().settings);
+    for name in site.given.keys().filter(|name| settings.contains_key(*name)) {
+        eprintln!("Warning: a value from `etcdctl config set` overrides --{name}");
+    }
     // The cluster may need this member while the target is down.
-    if let Err(why) = launch::check_target(site, &site::parse(&flags)?).await {
+    if let Err(why) = launch::check_target(site, &config.with_live_settings(&settings)?).await {
         eprintln!("Warning: {why}");
     }
+    // The first certificates lack the SANs that the machine has just inherited.
+    patiently(deadline, async || certificates::renew_if_due(directory, &config).await)
+        .await
+        .map_err(described)?;
     site.write_configuration(&flags)?;
+    launch::verify_if_new(site)?;
     say(&format!(
         "This machine joins as {} at {}. `etcdctl autopilot status` shows when it votes.",
         credential.name, flags["advertise-client-urls"]
-    ))
+    ))?;
+    if facts.peers.len() == 2 && facts.voters > 1 {
+        say("Two voters tolerate no failure, so join a third machine soon.")?;
+    }
+    Ok(())
+}
+
+/// Finds a member whose CA the token names.
+async fn greet(token: &Token, deadline: Instant) -> Result<(Url, Greeting), String> {
+    let attempt = async || enrolment::greet(&token.peers, slice::from_ref(&token.authority)).await;
+    let (peer, greeting) = patiently(deadline, attempt).await.map_err(described)?;
+    let why = "cannot join: the token is from before a CA rotation; `etcdctl token create` prints \
+               a new one";
+    greeting.is_pinned_by(&token.authority).then_some((peer, greeting)).ok_or(why.to_owned())
+}
+
+/// Fails if the directory belongs to another cluster. If the machine has missed a CA rotation, it
+/// trusts the token's CA from here on, and the result is true.
+async fn check_cluster(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<bool, String> {
+    let (directory, pinned) = (&site.directory, site.directory.file(MachineDir::PEER_AUTHORITY));
+    if !directory.has_credential() || !pinned.exists() {
+        return Ok(false);
+    }
+    let known = match directory.ca_state() {
+        Ok(state) => state.fingerprints(),
+        // An interrupted join has only stored this file.
+        Err(_) => vec![Authority::fingerprint(&pki::read(&pinned)?)?],
+    };
+    if known.contains(&token.authority) {
+        return Ok(false);
+    }
+    let (_, greeting) = greet(token, deadline).await?;
+    if !known.iter().any(|own| greeting.fingerprints.contains(own)) {
+        let path = directory.0.display();
+        return Err(format!(
+            "{path} belongs to another cluster than the token; move it away first"
+        ));
+    }
+    pki::replace(&pinned, &greeting.authority)?;
+    say("This machine has missed a CA rotation, and asks for new certificates.").map(|()| true)
 }
 
 /// A restored cluster can have other addresses, and may not know this machine. The member starts
 /// even if no other one answers, because they may need its vote.
 async fn refresh(site: &Site<'_>, token: &Token) -> Result<(), String> {
-    let credential = site.credential(None)?;
-    lineage::check_same(&site.directory, &site.data_dir, &token.peers).await?;
-    if !site.has_data() || site::bind(&credential).is_ok() {
-        match enrolment::apply(&site.directory, &site.data_dir, &token.peers, Some(&token.secret))
-            .await
-        {
-            Ok(_) => {}
-            Err(EnrolmentError::Unavailable(why)) => say(&format!("No member answers: {why}"))?,
-            Err(EnrolmentError::Refused(why)) if site.has_data() => eprintln!("Warning: {why}"),
-            Err(refused) => {
-                let paths = [&site.directory.0, &site.data_dir].map(|it| it.display().to_string());
-                let paths = paths.join(" and ");
-                return Err(format!(
-                    "{refused}; to join anew, stop the member, and move {paths} away"
-                ));
-            }
+    let (token_secret, sans) = (Some(token.secret.clone()), site.directory.sans());
+    let options = ApplyOptions { token_secret, sans, replaces: false };
+    match enrolment::apply(&site.directory, &site.data_dir, &token.peers, options).await {
+        Ok(_) => {}
+        Err(EnrolmentError::Unavailable(why)) => say(&format!("No member answers: {why}"))?,
+        Err(EnrolmentError::Refused(why)) if site.has_data() => eprintln!("Warning: {why}"),
+        Err(refused) => {
+            let paths = [&site.directory.0, &site.data_dir].map(|it| it.display().to_string());
+            let paths = paths.join(" and ");
+            return Err(format!("{refused}; to join anew, stop the member, and move {paths} away"));
         }
     }
-    site.report_set_up()
+    Ok(())
 }
 
 /// Repeats an attempt until the deadline, unless it is refused.
-async fn patiently<T>(
+pub(super) async fn patiently<T>(
     deadline: Instant,
     attempt: impl AsyncFn() -> Result<T, EnrolmentError>,
 ) -> Result<T, EnrolmentError> {

@@ -8,19 +8,51 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use autopilot::backups;
+use autopilot::{backups, settings};
 use member::Config;
 use nix::libc::O_NOFOLLOW;
 use nix::unistd::{Gid, Group, User, geteuid};
 
-use super::site::{self, START, Site, say};
+use super::site::{self, START, Site, UNVERIFIED, say};
 
 /// The packaged unit, and the user as which it runs.
 const SERVICE: &str = "etcdd";
 
+/// Creates the member's directories. A member would create parents that no other user can enter.
+pub(super) fn make_directories(config: &Config) -> Result<(), String> {
+    Ok([&config.data_dir]
+        .into_iter()
+        .chain(&config.wal_dir)
+        .try_for_each(|it| pki::make_directory(it))?)
+}
+
+/// Checks a configuration that has just been written, or whose check has failed before.
+pub(super) fn verify_if_new(site: &Site<'_>) -> Result<(), String> {
+    if !site.directory.file(UNVERIFIED).exists() {
+        return Ok(());
+    }
+    make_directories(&site::parse(&site.stored()?)?)?;
+    hand_over(site)?;
+    verify(site).map_err(|why| format!("{why}; fix that, and repeat this command"))?;
+    Ok(site.directory.set(UNVERIFIED, None)?)
+}
+
+/// This needs a process of its own, because `etcdd verify` gives up root.
+fn verify(site: &Site<'_>) -> Result<(), String> {
+    let run =
+        |program| Command::new(program).args(["verify", "--dir"]).arg(&site.directory.0).output();
+    let ran = env::current_exe()
+        .and_then(run)
+        .map_err(|error| format!("cannot run `etcdd verify`: {error}"))?;
+    let why =
+        || String::from_utf8_lossy(&ran.stderr).trim().trim_start_matches("Error: ").to_owned();
+    ran.status.success().then_some(()).ok_or_else(why)
+}
+
 /// Starts the unit, or replaces this process with the member. Its arguments have no token then.
 pub(super) fn start(site: &Site<'_>) -> Result<(), String> {
     let owner = hand_over(site)?;
+    settings::ignored_lines(&site.directory).iter().for_each(|line| eprintln!("Warning: {line}"));
     if !site.is_of_system() && site.flags.given(site::DIR.name) {
         let path = site.directory.0.to_string_lossy();
         say(&format!("For etcdctl, run: export ETCDD_DIR={}", quoted(&path)?))?;
@@ -30,7 +62,10 @@ pub(super) fn start(site: &Site<'_>) -> Result<(), String> {
     }
     if has_unit(site) {
         say("Starting the member; `journalctl -u etcdd` shows its log.")?;
-        return systemctl(&["enable", "--now", "--quiet"]);
+        // The unit's start ends when the member serves clients.
+        systemctl(&["enable", "--now", "--quiet"])?;
+        verify(site)?;
+        return say("The member serves clients.");
     }
     site::bind(&site.directory.credential()?)
         .map_err(|why| format!("the member may run already: {why}"))?;
@@ -49,9 +84,14 @@ pub(super) fn start(site: &Site<'_>) -> Result<(), String> {
     Err(format!("cannot start the member: {}", member.exec()))
 }
 
-/// Stops the unit, whose member waits for a cluster that is lost.
+/// Stops the unit, if the machine has one.
 pub(super) fn stop_unit(site: &Site<'_>) -> Result<(), String> {
     if has_unit(site) { systemctl(&["stop"]) } else { Ok(()) }
+}
+
+/// Undoes [`stop_unit`], without waiting for the member.
+pub(super) fn resume_unit(site: &Site<'_>) -> Result<(), String> {
+    if has_unit(site) { systemctl(&["start", "--no-block"]) } else { Ok(()) }
 }
 
 /// Checks that the member will be able to save backups, if its target is a directory.
@@ -93,7 +133,7 @@ fn systemctl(arguments: &[&str]) -> Result<(), String> {
 }
 
 /// The user as which the member runs, if that is not the present one.
-fn service_user(site: &Site<'_>) -> Result<Option<User>, String> {
+pub(super) fn service_user(site: &Site<'_>) -> Result<Option<User>, String> {
     if !site.is_of_system() || !geteuid().is_root() {
         return Ok(None);
     }
@@ -107,7 +147,11 @@ fn hand_over(site: &Site<'_>) -> Result<Option<User>, String> {
     // Only the member's folder is handed over as a whole, because the disk may have other files.
     let given = chown(&site.data_dir, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
     given.map_err(|error| format!("cannot give the data directory to {SERVICE}: {error}"))?;
-    let wal_dir = site.stored()?.remove("wal-dir").map(PathBuf::from);
+    let wal_dir = site
+        .stored()?
+        .remove("wal-dir")
+        .filter(|it| !it.is_empty())
+        .map(|it| PathBuf::from(it).join("."));
     for path in [site.directory.file("."), site.data_dir.join("member")].into_iter().chain(wal_dir)
     {
         let given = give(&path, &user);

@@ -36,29 +36,42 @@ pub(super) const START: Flag = Flag::new(
     "start the member: by systemd if that has the unit, else in this process",
 )
 .default("true");
+pub(super) const TLS_SAN: Flag = Flag::new(
+    "tls-san",
+    FlagType::Strings,
+    "extra names or addresses for the server certificate, such as a load balancer's",
+);
+pub(super) const TIMEOUT: Flag =
+    Flag::new("timeout", FlagType::Duration, "how long to wait for the cluster").default("30s");
 
 /// The values of a member's flags, by their names.
 pub(super) type MemberFlags = BTreeMap<String, String>;
 
-/// The flags that each machine has for itself.
-const LOCAL: [&str; 6] =
-    ["backend", "leader-priority", "learner-serves", "raft-log", "wal-dir", "log-outputs"];
+/// The configuration as it was last written here. An operator can restore a damaged one from it.
+const ORIGINAL: &str = "etcdd.conf.orig";
+
+/// This file exists while a new configuration has not been verified.
+pub(super) const UNVERIFIED: &str = "unverified";
+
+/// Without one of these flags, a member would serve other data, or serve it without TLS.
+const REQUIRED: [&str; 6] = [
+    "cert-file",
+    "data-dir",
+    "listen-client-urls",
+    "listen-peer-urls",
+    "machine-dir",
+    "peer-trusted-ca-file",
+];
 
 /// The flags that would replace the cluster, or the settings that protect it.
-const RESERVED: [&str; 6] = [
+const RESERVED: [&str; 7] = [
     "autopilot-founders",
     "autopilot-restore",
     "backup-identity-file",
     "config-file",
     "force-new-cluster",
+    "force-new-cluster-on",
     "initial-cluster",
-];
-
-/// The flags of a member, unless the operator sets them.
-const DEFAULTS: [(&str, &str); 3] = [
-    ("auto-compaction-retention", "1h"),
-    ("corrupt-check-time", "1h"),
-    ("feature-gates", "InitialCorruptCheck=true,CompactHashCheck=true"),
 ];
 
 /// This machine, as the arguments of a command describe it.
@@ -73,7 +86,37 @@ pub(super) struct Site<'a> {
 }
 
 impl<'a> Site<'a> {
+    /// The machine for `init` or `join`.
     pub(super) fn new(flags: &'a Parsed) -> Result<Self, String> {
+        let mut this = Self::locate(flags)?;
+        if flags.given(TLS_SAN.name) {
+            let list = this
+                .given
+                .remove(TLS_SAN.name)
+                .into_iter()
+                .chain(flags.strings(TLS_SAN.name).to_vec());
+            this.given.insert(TLS_SAN.name.into(), Vec::from_iter(list).join(","));
+        }
+        if flags.given(DATA_DIR.name) && !this.configuration().exists() {
+            this.data_dir = absolute(flags.string(DATA_DIR.name))?;
+        }
+        Ok(this)
+    }
+
+    /// A machine that is set up, for a command without arguments.
+    pub(super) fn existing(flags: &'a Parsed) -> Result<Self, String> {
+        if !flags.arguments.is_empty() {
+            return Err("this command takes no arguments; see --help".to_owned());
+        }
+        let this = Self::locate(flags)?;
+        let path = this.configuration();
+        let why = || {
+            format!("{} does not exist; set --dir, or run `etcdd init` or `join`", path.display())
+        };
+        path.exists().then_some(this).ok_or_else(why)
+    }
+
+    fn locate(flags: &'a Parsed) -> Result<Self, String> {
         let mut arguments: Vec<String> =
             flags.arguments.iter().map(|word| String::from_utf8_lossy(word).into()).collect();
         let given = member_flags(&arguments.split_off(flags.dash.unwrap_or(arguments.len())))?;
@@ -86,8 +129,6 @@ impl<'a> Site<'a> {
         let mut this = Self { flags, arguments, given, directory, data_dir };
         if let Some(path) = this.stored()?.remove("data-dir") {
             this.data_dir = path.into();
-        } else if flags.given(DATA_DIR.name) {
-            this.data_dir = absolute(flags.string(DATA_DIR.name))?;
         } else if this.is_of_system() {
             this.data_dir = "/var/lib/etcdd".into();
         }
@@ -105,15 +146,46 @@ impl<'a> Site<'a> {
 
     /// The flags in the configuration, if there is one.
     pub(super) fn stored(&self) -> Result<MemberFlags, String> {
-        let path = Some(self.configuration()).filter(|path| path.exists());
-        let variables = path.as_deref().map(pki::read_variables).transpose()?.unwrap_or_default();
+        let path = self.configuration();
+        if !path.exists() {
+            return Ok(MemberFlags::new());
+        }
         let flag = |name: &str| Some(name.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-"));
-        Ok(variables.into_iter().filter_map(|(name, value)| Some((flag(&name)?, value))).collect())
+        let variables = pki::read_variables(&path)?.into_iter();
+        let flags =
+            MemberFlags::from_iter(variables.filter_map(|(name, it)| Some((flag(&name)?, it))));
+        let Some(missing) = REQUIRED.iter().find(|it| flags.get(**it).is_none_or(String::is_empty))
+        else {
+            return Ok(flags);
+        };
+        let model = match self.directory.file(ORIGINAL) {
+            original if original.exists() => original.display().to_string(),
+            _ => "a backup, or adapt that of another machine".to_owned(),
+        };
+        Err(format!(
+            "{} is incomplete: it lacks {}; restore it from {model}",
+            path.display(),
+            variable(missing)
+        ))
     }
 
     /// The given flags that other machines get, too.
     pub(super) fn shared(&self) -> MemberFlags {
-        self.given.clone().into_iter().filter(|(name, _)| !LOCAL.contains(&&**name)).collect()
+        let given = self.given_over(&defaults()).into_iter();
+        given.filter(|(name, value)| config::is_inherited(name, value)).collect()
+    }
+
+    /// The given flags. Lists of feature gates and of SANs add to those in `base`.
+    fn given_over(&self, base: &MemberFlags) -> MemberFlags {
+        let mut given = self.given.clone();
+        for name in ["feature-gates", TLS_SAN.name] {
+            let (Some(list), Some(added)) = (base.get(name), given.get_mut(name)) else { continue };
+            let key = |item: &str| item.split('=').next().unwrap_or(item).trim().to_owned();
+            let kept =
+                list.split(',').filter(|item| added.split(',').all(|it| key(it) != key(item)));
+            *added = Vec::from_iter(kept.chain([&**added]).filter(|it| !it.is_empty())).join(",");
+        }
+        given
     }
 
     pub(super) fn has_data(&self) -> bool {
@@ -122,8 +194,7 @@ impl<'a> Site<'a> {
 
     pub(super) fn check_no_data(&self) -> Result<(), String> {
         let folders = ["member", "member.replaced"].map(|name| self.data_dir.join(name));
-        let stored =
-            if self.configuration().exists() { self.stored()? } else { MemberFlags::new() };
+        let stored = self.stored()?;
         let log = self.given.get("wal-dir").or(stored.get("wal-dir")).map(PathBuf::from);
         let found = folders.into_iter().find(|folder| folder.exists());
         let Some(found) = found.or(log.filter(|log| has_files(log))) else { return Ok(()) };
@@ -136,7 +207,9 @@ impl<'a> Site<'a> {
     pub(super) fn report_set_up(&self) -> Result<(), String> {
         let (credential, path) = (self.credential(None)?, self.configuration());
         let stored = self.stored()?;
-        for name in self.given.keys().filter(|name| stored.get(*name) != self.given.get(*name)) {
+        for (name, _) in
+            self.given_over(&stored).iter().filter(|(name, it)| stored.get(*name) != Some(it))
+        {
             eprintln!("Warning: --{name} is ignored; set it in {}", path.display());
         }
         say(&format!(
@@ -150,28 +223,27 @@ impl<'a> Site<'a> {
     pub(super) fn credential(&self, toward: Option<&Url>) -> Result<Credential, String> {
         let (address, port) =
             (self.flags.string(ADDRESS.name).trim_matches(['[', ']']), self.flags.int(PORT.name));
-        if !(1..i64::from(u16::MAX)).contains(&port) {
-            return Err("--port must be 1 to 65534".to_owned());
-        }
         if self.directory.has_credential() {
             let stored = self.directory.credential()?;
             let url = url_of(&stored)?;
-            let is_other = self.flags.given(PORT.name) && port + 1 != i64::from(url.port())
+            let is_other = self.flags.given(PORT.name) && port != i64::from(url.port()) - 1
                 || !["", url.host()].contains(&address)
                 || !["", &stored.name].contains(&self.flags.string(NAME.name));
             let (path, name) = (self.directory.0.display(), &stored.name);
-            let why =
-                format!("{path} belongs to {name} at {url}; another member needs another --dir");
+            let why = format!(
+                "{path} belongs to {name} at {url}; another member needs another --dir, and `etcdd \
+                 move` changes the address"
+            );
             return if is_other { Err(why) } else { Ok(stored) };
         }
         let host =
-            if address.is_empty() { own_address(toward).to_string() } else { address.into() };
+            if address.is_empty() { own_address(toward)?.to_string() } else { address.into() };
         let name = match self.flags.string(NAME.name) {
             "" if self.flags.given(PORT.name) => format!("{}-{port}", config::host_name()),
             "" => config::host_name(),
             name => name.to_owned(),
         };
-        let peer_url = format!("https://{}:{}", bracketed(&host), port + 1);
+        let peer_url = peer_url(&host, port)?;
         Ok(Credential { secret: pki::new_secret(), name, peer_url })
     }
 
@@ -181,21 +253,12 @@ impl<'a> Site<'a> {
         credential: &Credential,
         shared: &MemberFlags,
     ) -> Result<MemberFlags, String> {
-        let (url, file) =
-            (url_of(credential)?, |name| self.directory.file(name).display().to_string());
-        let [clients, peers] = listeners(&url)?;
+        let file = |name| self.directory.file(name).display().to_string();
         let own = [
             ("name", credential.name.clone()),
             ("data-dir", self.data_dir.display().to_string()),
             ("machine-dir", self.directory.0.display().to_string()),
             ("autopilot", "true".into()),
-            ("listen-client-urls", format!("https://{clients}")),
-            ("listen-peer-urls", format!("https://{peers}")),
-            (
-                "advertise-client-urls",
-                format!("https://{}:{}", bracketed(url.host()), clients.port()),
-            ),
-            ("initial-advertise-peer-urls", credential.peer_url.clone()),
             ("cert-file", file(MachineDir::SERVER)),
             ("key-file", file(MachineDir::SERVER)),
             ("trusted-ca-file", file(MachineDir::AUTHORITY)),
@@ -207,22 +270,29 @@ impl<'a> Site<'a> {
             // A machine with several addresses, or behind NAT, connects from another one.
             ("peer-skip-client-san-verification", "true".into()),
         ];
+        let own = [&own[..], &address_flags(credential)?].concat();
         let mut taken = own.iter().map(|(name, _)| name).chain(&RESERVED);
         if let Some(name) = taken.find(|name| self.given.contains_key(**name)) {
             return Err(format!("--{name} cannot follow `--`, because this command decides it"));
         }
-        let own = DEFAULTS.map(|(name, value)| (name, value.to_owned())).into_iter().chain(own);
-        let mut flags: MemberFlags = own.map(|(name, value)| (name.to_owned(), value)).collect();
-        flags.extend(shared.clone().into_iter().chain(self.stored()?).chain(self.given.clone()));
+        let mut flags = defaults();
+        flags.extend(own.into_iter().map(|(name, value)| (name.to_owned(), value)));
+        // Release 0.1.3 has also stored flags that are specific to its first machine.
+        flags
+            .extend(shared.clone().into_iter().filter(|(name, it)| config::is_inherited(name, it)));
+        flags.extend(self.stored()?);
+        flags.extend(self.given_over(&flags));
+        config::check_retention(&self.given)?;
         Ok(flags)
     }
 
     /// Writes the variables of `etcdctl` and of the member.
     pub(super) fn write_configuration(&self, flags: &MemberFlags) -> Result<(), String> {
-        let root = self.directory.file(MachineDir::ROOT).display().to_string();
+        let [ca, root] = [MachineDir::AUTHORITY, MachineDir::ROOT]
+            .map(|it| self.directory.file(it).display().to_string());
         let of_etcdctl = [
             ("ENDPOINTS", &flags["advertise-client-urls"]),
-            ("CACERT", &flags["trusted-ca-file"]),
+            ("CACERT", &ca),
             ("CERT", &root),
             ("KEY", &root),
         ];
@@ -235,20 +305,54 @@ impl<'a> Site<'a> {
             comment,
             &of_etcdctl.into(),
         )?;
-        let variable = |name: &str| format!("ETCD_{}", name.to_uppercase().replace('-', "_"));
-        let variables: Variables =
-            flags.iter().map(|(name, it)| (variable(name), it.clone())).collect();
-        let comment = "The flags of this machine's member. Restart it after a change.";
-        Ok(pki::write_variables(&self.configuration(), comment, &variables)?)
+        self.directory.set(UNVERIFIED, Some(""))?;
+        // The file can have other variables, such as the credentials for a bucket.
+        let path = self.configuration();
+        let mut variables =
+            if path.exists() { pki::read_variables(&path)? } else { Variables::new() };
+        variables.extend(flags.iter().map(|(name, it)| (variable(name), it.clone())));
+        let comment = "The flags of this machine's member. Restart it after a change. Values from \
+                       `etcdctl config set` override them.";
+        pki::write_variables(&self.directory.file(ORIGINAL), comment, &variables)?;
+        Ok(pki::write_variables(&path, comment, &variables)?)
     }
+}
+
+/// The flags that follow from a machine's address.
+pub(super) fn address_flags(
+    credential: &Credential,
+) -> Result<[(&'static str, String); 4], String> {
+    let url = url_of(credential)?;
+    let [clients, peers] = listeners(&url)?;
+    Ok([
+        ("listen-client-urls", format!("https://{clients}")),
+        ("listen-peer-urls", format!("https://{peers}")),
+        ("advertise-client-urls", format!("https://{}:{}", bracketed(url.host()), clients.port())),
+        ("initial-advertise-peer-urls", credential.peer_url.clone()),
+    ])
+}
+
+/// The peer URL of a machine with this client port.
+pub(super) fn peer_url(host: &str, port: i64) -> Result<String, String> {
+    if !(1..i64::from(u16::MAX)).contains(&port) {
+        return Err("--port must be 1 to 65534".to_owned());
+    }
+    Ok(format!("https://{}:{}", bracketed(host), port + 1))
+}
+
+fn defaults() -> MemberFlags {
+    config::INIT_DEFAULTS.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
+fn variable(flag: &str) -> String {
+    format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
 /// The configuration that these flags describe.
 pub(super) fn parse(flags: &MemberFlags) -> Result<Config, String> {
-    let words: Vec<String> =
-        flags.iter().map(|(name, value)| format!("--{name}={value}")).collect();
-    let config =
-        Config::from_flags(words.iter().map(String::as_str)).map_err(|it| it.to_string())?;
+    let words = flags.iter().map(|(name, value)| format!("--{name}={value}"));
+    let config = Config::from_flags(Vec::from_iter(words).iter().map(String::as_str))
+        .map_err(|it| it.to_string())?;
     member::Assembly::usual().check(&config).map_err(|error| error.to_string())?;
     Ok(config)
 }
@@ -302,13 +406,13 @@ fn member_flags(words: &[String]) -> Result<MemberFlags, String> {
         let (name, value) = flag.split_once('=').unwrap_or_else(|| {
             (flag, words.next_if(|next| !next.starts_with("--")).map_or("true", String::as_str))
         });
-        let is_path = ["backup-target", "wal-dir"].contains(&name);
+        let is_path = ["backup-spill-dir", "backup-target", "wal-dir"].contains(&name);
         flags.insert(name.to_owned(), if is_path { absolute_target(value)? } else { value.into() });
     }
     Ok(flags)
 }
 
-fn url_of(credential: &Credential) -> Result<Url, String> {
+pub(super) fn url_of(credential: &Credential) -> Result<Url, String> {
     credential.peer_url.parse().map_err(|error| format!("--address must be a host alone: {error}"))
 }
 
@@ -326,20 +430,18 @@ fn listeners(url: &Url) -> Result<[SocketAddr; 2], String> {
 
 /// The address from which this machine reaches the peer, or else that of its default route. A UDP
 /// socket finds the route without sending a packet.
-fn own_address(toward: Option<&Url>) -> IpAddr {
+fn own_address(toward: Option<&Url>) -> Result<IpAddr, &'static str> {
     let far = toward.map_or(("192.0.2.1", 9), |url| (url.host(), url.port()));
     let route = |far: SocketAddr| {
         let socket = UdpSocket::bind(if far.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
         Some(socket.connect(far).and_then(|()| socket.local_addr()).ok()?.ip())
     };
-    far.to_socket_addrs()
-        .into_iter()
-        .flatten()
-        .find_map(route)
-        .unwrap_or(Ipv4Addr::LOCALHOST.into())
+    far.to_socket_addrs().into_iter().flatten().find_map(route).ok_or(
+        "this machine has no default route; set --address, or --address=127.0.0.1 to try etcdd",
+    )
 }
 
-fn bracketed(host: &str) -> String {
+pub(super) fn bracketed(host: &str) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_owned() }
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use axum::http::uri::Authority;
 use axum::http::{HeaderName, HeaderValue, Method, Request, Uri, header};
+use port::{authority, is_same_origin};
 use services::Status;
 
 /// The header of each call. A page of another origin can send it only after a preflight request,
@@ -91,26 +92,6 @@ impl Guard {
             Self::Local { secret } => verify_slices_are_equal(given.as_bytes(), secret.as_bytes())
                 .map_err(|_| Status::permission_denied("console: wrong secret")),
         }
-    }
-}
-
-/// The host and the port with which a request addresses the server.
-fn authority<B>(request: &Request<B>) -> Option<&str> {
-    let named = || request.headers().get(header::HOST)?.to_str().ok();
-    request.uri().authority().map(Authority::as_str).or_else(named)
-}
-
-/// `Sec-Fetch-Site` decides, because it is also right behind a proxy that changes the host.
-/// Browsers omit it for sites without TLS. A request without both headers is not a browser's.
-fn is_same_origin<B>(request: &Request<B>) -> bool {
-    let headers = request.headers();
-    match (headers.get("sec-fetch-site"), headers.get(header::ORIGIN)) {
-        (Some(site), _) => site == "same-origin",
-        (None, Some(origin)) => {
-            let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-            origin.is_some_and(|(_, host)| Some(host) == authority(request))
-        }
-        (None, None) => true,
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) use traits;
 traits! {
     unknown_service, OwnMethod;
 
-    /// `etcdd.autopilot.v1.Autopilot`: a cluster that looks after itself.
+    /// The services of `etcdd.autopilot.v1`: a cluster that looks after itself.
     Autopilot {
         /// Shows the registry and the members.
         AutopilotStatus autopilot_status(autopilotpb::StatusRequest) -> autopilotpb::StatusResponse;
@@ -57,6 +57,14 @@ traits! {
         /// Returns what a backup needs besides etcd's API.
         AutopilotBackupFacts backup_facts(autopilotpb::BackupFactsRequest)
             -> autopilotpb::BackupFactsResponse;
+        /// Lists what still depends on the old CAs.
+        CaStatus ca_status(autopilotpb::CaStatusRequest) -> autopilotpb::CaStatusResponse;
+        /// Takes a step of a CA rotation.
+        CaRotate ca_rotate(autopilotpb::CaRotateRequest) -> autopilotpb::CaStatusResponse;
+        /// Shows the shared settings.
+        ConfigGet config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
+        /// Changes shared settings.
+        ConfigSet config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
     }
 
     /// `etcdd.limits.v1.Limits`: quotas of prefixes, and limits of users.

@@ -31,16 +31,25 @@ const TEXT_RATIO: usize = 2;
 /// message in one piece, and the text.
 const CONVERSION_RATIO: usize = 1 + TEXT_RATIO;
 
-/// Makes the gRPC call for a request with these HTTP headers.
+/// What a client certificate means to a gateway.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CertificateUse {
+    /// Nothing, as in etcd.
+    Ignored,
+    /// Its common name is the user, as with gRPC.
+    Login,
+}
+
+/// Makes a gRPC call with this [`metadata`].
 pub(crate) async fn call(
     calls: &Grpc,
     connection: &Arc<Connection>,
     method: Method,
-    headers: &HeaderMap,
+    metadata: HeaderMap,
     body: Body,
 ) -> Response<grpc::Body> {
     let mut call = Request::new(body);
-    *call.headers_mut() = metadata(headers);
+    *call.headers_mut() = metadata;
     let Ok(answer) = calls.answer(method, connection, call).await;
     answer
 }
@@ -57,7 +66,7 @@ pub(crate) fn method_of(path: &str) -> Result<Method, Status> {
 }
 
 /// The gRPC metadata of a request, as far as etcd's API uses it.
-fn metadata(headers: &HeaderMap) -> HeaderMap {
+pub(crate) fn metadata(headers: &HeaderMap, certificate: CertificateUse) -> HeaderMap {
     const FORWARDED: [(&str, &str); 7] = [
         ("authorization", "authorization"),
         ("grpc-metadata-authorization", "authorization"),
@@ -73,7 +82,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     // With etcd, the gateway has a connection of its own, so a client's certificate never tells its
     // user. This header says that the gateway forwards the call.
     let accept = (HeaderName::from_static("grpcgateway-accept"), HeaderValue::from_static("*/*"));
-    forwarded.chain([accept]).collect()
+    forwarded.chain((certificate == CertificateUse::Ignored).then_some(accept)).collect()
 }
 
 /// The body of a gRPC request with a stream of messages. Waits for the first one, so that a

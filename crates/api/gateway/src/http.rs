@@ -14,7 +14,10 @@ use port::{FrontEnd, JSON, failure, redirect, skip_body};
 use services::{Connection, ConnectionBudget, RequestGrant, async_trait};
 use tonic::{Code, Status};
 
-use crate::calls::{Answers, PREFIXES, call, enveloped, method_of, stream_of, text_bytes_max};
+use crate::calls::{
+    Answers, CertificateUse, PREFIXES, call, enveloped, metadata, method_of, stream_of,
+    text_bytes_max,
+};
 use crate::deadline::Deadline;
 use crate::messages::{Objects, framed, too_long};
 use crate::{json, pieces, websocket};
@@ -34,6 +37,7 @@ const TOP: &str = "/v3";
 /// The front end for the paths below `/v3/`.
 pub struct Gateway {
     calls: Grpc,
+    certificate: CertificateUse,
 }
 
 #[async_trait]
@@ -47,7 +51,8 @@ impl FrontEnd for Gateway {
             return redirect(request, PREFIXES[0]).await;
         }
         // The answer to a client that expects to act as the user in its certificate.
-        if connection.certificate.as_ref().is_some_and(|name| !name.is_empty())
+        if self.certificate == CertificateUse::Ignored
+            && connection.certificate.as_ref().is_some_and(|name| !name.is_empty())
             && self.calls.options().hooks.identifies_by_certificate()
         {
             let text = "CommonName of client sending a request against gateway will be ignored and \
@@ -55,7 +60,7 @@ impl FrontEnd for Gateway {
             return failure(StatusCode::BAD_REQUEST, text.to_owned());
         }
         if websocket::is_requested(request.headers()) {
-            return websocket::answer(&self.calls, connection, request);
+            return websocket::answer(&self.calls, connection, request, self.certificate);
         }
         self.call(connection, request).await
     }
@@ -72,11 +77,18 @@ impl Gateway {
     /// A gateway that passes its calls to this gRPC front end.
     #[must_use]
     pub fn new(calls: Grpc) -> Self {
-        Self { calls }
+        Self { calls, certificate: CertificateUse::Ignored }
     }
 
-    /// Answers a plain request for a path below `/v3/`, for another front end. Only a token
-    /// identifies the user. A certificate of the connection is ignored.
+    /// The same gateway, whose clients log in by their certificates. Its port must
+    /// [refuse other origins](port::Access::refuses_other_origins).
+    #[must_use]
+    pub fn with_certificate_logins(self) -> Self {
+        Self { certificate: CertificateUse::Login, ..self }
+    }
+
+    /// Answers a plain request for a path below `/v3/`, for another front end. By default, only a
+    /// token identifies the user.
     pub async fn call(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
         self.forward(connection, request).await.unwrap_or_else(|status| refusal(&status))
     }
@@ -107,7 +119,8 @@ impl Gateway {
             let (text, _grant) = text_of(body, bytes_max, &connection.budget).await?;
             framed(&json::read(described.input(), &text)?).into()
         };
-        let answer = call(&self.calls, connection, method, &head.headers, body);
+        let answer =
+            call(&self.calls, connection, method, metadata(&head.headers, self.certificate), body);
         let answer = deadline.limit(answer).await?;
         if pieces::is_long_range(method, &answer) {
             let text = Body::from_stream(pieces::text_of(&described.output(), answer));

@@ -34,7 +34,9 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use tonic::Status;
 
 use self::arriving::Arriving;
-use crate::calls::{Answers, call, enveloped, method_of, stream_of, text_bytes_max};
+use crate::calls::{
+    Answers, CertificateUse, call, enveloped, metadata, method_of, stream_of, text_bytes_max,
+};
 use crate::messages::{Objects, framed};
 use crate::{json, pieces};
 
@@ -71,6 +73,7 @@ pub(crate) fn answer(
     calls: &Grpc,
     connection: &Arc<Connection>,
     mut request: Request<Body>,
+    certificate: CertificateUse,
 ) -> Response {
     let accepted = match handshake(&request) {
         Ok(accepted) => accepted,
@@ -85,7 +88,7 @@ pub(crate) fn answer(
         calls: calls.clone(),
         connection: Arc::clone(connection),
         path: request.uri().path().to_owned(),
-        headers: token.into_iter().collect(),
+        metadata: metadata(&token.into_iter().collect(), certificate),
     };
     let upgrade = upgrade::on(&mut request);
     tokio::spawn(async move {
@@ -147,7 +150,7 @@ struct Call {
     calls: Grpc,
     connection: Arc<Connection>,
     path: String,
-    headers: HeaderMap,
+    metadata: HeaderMap,
 }
 
 impl Call {
@@ -213,7 +216,7 @@ impl Call {
             Err(status) => return outgoing.send(Message::text(json::write_status(&status))).await,
         };
         let is_stream = json::described(method).is_server_streaming();
-        let answer = call(&self.calls, &self.connection, method, &self.headers, body).await;
+        let answer = call(&self.calls, &self.connection, method, self.metadata.clone(), body).await;
         if pieces::is_long_range(method, &answer) {
             let text = pieces::text_of(&json::described(method).output(), answer);
             return send_in_fragments(text, outgoing).await;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::body::Body;
+use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
 use services::Connection;
@@ -18,6 +19,9 @@ pub struct Access {
     /// The host names with which clients can address this member, if they do not use TLS:
     /// `--host-whitelist`.
     pub hosts: Allowed,
+    /// Whether web pages of other origins are refused, unless `origins` names them. A browser
+    /// presents its client certificate for any page.
+    pub refuses_other_origins: bool,
 }
 
 /// A list of allowed values. An empty list, and one with `*`, allows all.
@@ -56,10 +60,10 @@ impl Access {
     /// Allows these origins and host names.
     #[must_use]
     pub fn new(origins: Allowed, hosts: Allowed) -> Self {
-        Self { origins, hosts }
+        Self { origins, hosts, refuses_other_origins: false }
     }
 
-    /// The refusal of a request without TLS that addresses the member with a host name that is not
+    /// The refusal of a cross-origin request, or of one without TLS whose host name is not
     /// allowed. Otherwise a web page could make its own name refer to the member's address, and the
     /// browser would let the page read the answers.
     pub(crate) fn refusal(
@@ -67,6 +71,15 @@ impl Access {
         connection: &Connection,
         request: &Request<Body>,
     ) -> Option<Response> {
+        // A link has no origin. It can neither change data, nor let its page read the response.
+        if let Some(origin) = request.headers().get(header::ORIGIN)
+            && self.refuses_other_origins
+            && !is_same_origin(request)
+            && !origin.to_str().is_ok_and(|origin| self.is_exception(origin))
+        {
+            let text = "etcdd: cross-origin requests are refused; --cors can name an origin\n";
+            return Some(failure(StatusCode::FORBIDDEN, text.to_owned()));
+        }
         let host = host(request);
         if connection.is_secure || self.hosts.has(host) {
             return None;
@@ -85,13 +98,23 @@ impl Access {
         Some(failure(StatusCode::MISDIRECTED_REQUEST, text))
     }
 
+    /// Whether `origins` exempts this one from the refusal. The flag needs a port, and browsers
+    /// omit the default one.
+    fn is_exception(&self, origin: &str) -> bool {
+        let port = if origin.starts_with("https:") { ":443" } else { ":80" };
+        self.refuses_other_origins
+            && ["", port].iter().any(|it| self.origins.0.contains(&format!("{origin}{it}")))
+    }
+
     /// The headers of each answer to a request with these headers.
     pub(crate) fn cors(&self, headers: &HeaderMap) -> HeaderMap {
         let origin = if self.origins.is_everything() {
             Some(HeaderValue::from_static("*"))
         } else {
             let allowed = |origin: &&HeaderValue| {
-                origin.to_str().is_ok_and(|origin| self.origins.has(origin))
+                origin
+                    .to_str()
+                    .is_ok_and(|origin| self.origins.has(origin) || self.is_exception(origin))
             };
             headers.get(header::ORIGIN).filter(allowed).cloned()
         };
@@ -100,11 +123,31 @@ impl Access {
     }
 }
 
+/// The host and the port with which a request addresses the server.
+pub fn authority<B>(request: &Request<B>) -> Option<&str> {
+    let named = || request.headers().get(header::HOST)?.to_str().ok();
+    request.uri().authority().map(Authority::as_str).or_else(named)
+}
+
+/// Whether a request is not from a web page of another origin.
+///
+/// `Sec-Fetch-Site` decides, because it is also right behind a proxy that changes the host.
+/// Browsers omit it for sites without TLS. A request without both headers is not a browser's.
+pub fn is_same_origin<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    match (headers.get("sec-fetch-site"), headers.get(header::ORIGIN)) {
+        (Some(site), _) => site == "same-origin",
+        (None, Some(origin)) => {
+            let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+            origin.is_some_and(|(_, host)| Some(host) == authority(request))
+        }
+        (None, None) => true,
+    }
+}
+
 /// The host name with which a request addresses the member, without the port.
 fn host(request: &Request<Body>) -> &str {
-    let authority = request.uri().authority().map(|authority| authority.as_str());
-    let named = || request.headers().get(header::HOST)?.to_str().ok();
-    let host = authority.or_else(named).unwrap_or_default();
+    let host = authority(request).unwrap_or_default();
     match host.rsplit_once(':') {
         Some((name, _)) if !name.contains(':') => name,
         // An IPv6 address with a port has brackets.

@@ -33,7 +33,7 @@ mod status;
 mod timeout;
 mod words;
 
-pub use self::access::{Access, Allowed};
+pub use self::access::{Access, Allowed, authority, is_same_origin};
 pub use self::blocking::on_suitable_thread;
 pub use self::options::{Hooks, MetricsLevel, Options};
 pub use self::pages::{JSON, Query, TEXT, failure, not_found, page};

@@ -97,6 +97,14 @@ impl Store {
         }
     }
 
+    /// Checks that files can be written. No other caller may use the same `id` at the same time.
+    pub async fn check_writable(&self, id: &str) -> Result<(), Error> {
+        let name = format!("write-test-{id}");
+        self.create(&name, Vec::new()).await?;
+        // A bucket's credentials need no permission to delete.
+        self.delete(&name).await.or_else(|error| self.bucket().map(drop).ok_or(error))
+    }
+
     /// Whether one of these peer URLs has [reserved](Self::reserve_restore) the backup.
     pub(crate) async fn is_reserved(
         &self,

@@ -41,4 +41,12 @@ calls! {
     cert_revoke(pb::RevokeRequest) -> pb::RevokeResponse;
     /// Returns what a backup needs besides etcd's API.
     backup_facts(pb::BackupFactsRequest) -> pb::BackupFactsResponse;
+    /// Lists what still depends on the old CAs.
+    ca_status(pb::CaStatusRequest) -> pb::CaStatusResponse;
+    /// Takes a step of a CA rotation.
+    ca_rotate(pb::CaRotateRequest) -> pb::CaStatusResponse;
+    /// Shows the shared settings.
+    config_get(pb::ConfigGetRequest) -> pb::ConfigResponse;
+    /// Changes shared settings.
+    config_set(pb::ConfigSetRequest) -> pb::ConfigResponse;
 }

@@ -97,7 +97,8 @@ rules! {
     Always, Unlimited:
         pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest, upgradepb::StatusRequest,
         upgradepb::FinishRequest, migratepb::HashRequest, autopilotpb::StatusRequest,
-        autopilotpb::EventsRequest, autopilotpb::BackupFactsRequest, autopilotpb::DrainRequest;
+        autopilotpb::EventsRequest, autopilotpb::BackupFactsRequest, autopilotpb::DrainRequest,
+        autopilotpb::CaStatusRequest, autopilotpb::ConfigGetRequest;
     IfUndone, Short:
         pb::PutRequest, pb::DeleteRangeRequest, pb::LeaseGrantRequest, pb::LeaseRevokeRequest,
         pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest,
@@ -112,7 +113,7 @@ rules! {
         autopilotpb::CertIssueRequest;
     IfUndone, Unlimited:
         pb::DefragmentRequest, v3lockpb::LockRequest, v3electionpb::CampaignRequest,
-        repairpb::MemberRepairRequest;
+        repairpb::MemberRepairRequest, autopilotpb::CaRotateRequest, autopilotpb::ConfigSetRequest;
 }
 
 impl Rules for pb::TxnRequest {

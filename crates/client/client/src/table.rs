@@ -170,6 +170,10 @@ calls! {
             -> autopilotpb::RevokeResponse;
         unary AutopilotBackupFacts backup_facts(autopilotpb::BackupFactsRequest)
             -> autopilotpb::BackupFactsResponse;
+        unary CaStatus ca_status(autopilotpb::CaStatusRequest) -> autopilotpb::CaStatusResponse;
+        unary CaRotate ca_rotate(autopilotpb::CaRotateRequest) -> autopilotpb::CaStatusResponse;
+        unary ConfigGet config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
+        unary ConfigSet config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
     }
     limits: Limits {
         unary LimitsList limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;

@@ -16,6 +16,8 @@ pub struct Command<C: 'static> {
     /// This beginning of the name, and each shorter one, means this command although other names
     /// begin with it. That keeps abbreviations valid when a command is added.
     pub short: &'static str,
+    /// Like `short`, but shorter beginnings stay ambiguous.
+    pub alias: Option<&'static str>,
     /// The arguments that the command takes, as its help shows them.
     pub arguments: &'static str,
     /// The first line says what the command does. Lists of commands show only this line. Details
@@ -61,6 +63,7 @@ impl<C> Command<C> {
             flags: &[],
             shared: &[],
             short: "",
+            alias: None,
             does: CommandAction::Run(run),
         }
     }
@@ -69,7 +72,7 @@ impl<C> Command<C> {
     #[must_use]
     pub const fn group(name: &'static str, about: &'static str, children: Groups<C>) -> Self {
         let does = CommandAction::Group(children);
-        Self { name, arguments: "", about, flags: &[], shared: &[], short: "", does }
+        Self { name, arguments: "", about, flags: &[], shared: &[], short: "", alias: None, does }
     }
 
     /// The command that prints the help of other commands.
@@ -84,6 +87,7 @@ impl<C> Command<C> {
             flags: &[],
             shared: &[],
             short: "",
+            alias: None,
             does,
         }
     }
@@ -92,6 +96,13 @@ impl<C> Command<C> {
     #[must_use]
     pub const fn short(mut self, short: &'static str) -> Self {
         self.short = short;
+        self
+    }
+
+    /// Reserves exactly this abbreviation.
+    #[must_use]
+    pub const fn alias(mut self, alias: &'static str) -> Self {
+        self.alias = Some(alias);
         self
     }
 
@@ -121,7 +132,11 @@ impl<C> Command<C> {
     /// The subcommand with this name, or else the only one whose name has this prefix.
     fn child(&self, name: &[u8]) -> Option<&'static Self> {
         let is_short = |child: &Self| !name.is_empty() && child.short.as_bytes().starts_with(name);
-        let is_meant = |child: &&Self| child.name.as_bytes() == name || is_short(child);
+        let is_meant = |child: &&Self| {
+            child.name.as_bytes() == name
+                || child.alias.map(str::as_bytes) == Some(name)
+                || is_short(child)
+        };
         if let Some(child) = self.children().find(is_meant) {
             return Some(child);
         }

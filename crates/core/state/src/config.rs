@@ -1,8 +1,12 @@
 //! The options of a machine.
 
+use core::time::Duration;
+
+use proto::autopilotpb::Registry;
 use units::NodeId;
 
 use crate::level::Level;
+use crate::records::quota::Quota;
 use crate::retention::Retention;
 
 /// The options of a machine. `node`, `quota_bytes` and `retention` can differ between members. All
@@ -24,4 +28,19 @@ pub struct Config {
     pub retention: Option<Retention>,
     /// The highest [`Level`] that this program knows.
     pub level: Level,
+}
+
+impl Config {
+    /// These options, overridden by the cluster's shared settings.
+    #[must_use]
+    pub fn or_shared(self, registry: &Registry) -> Self {
+        let retention = match (registry.retention_ns, registry.retention_revisions) {
+            (None, None) => self.retention,
+            (Some(0), _) | (_, Some(..=0)) => None,
+            (Some(period_ns), _) => Some(Retention::Period(Duration::from_nanos(period_ns))),
+            (_, Some(kept)) => Some(Retention::revisions(kept)),
+        };
+        let quota = Quota { bytes_max: self.quota_bytes }.or_shared(registry);
+        Self { retention, quota_bytes: quota.bytes_max, ..self }
+    }
 }

@@ -35,6 +35,12 @@ const RECORDS_PER_COMPACTION: u32 = 10;
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 impl Retention {
+    /// Keeps this many revisions, and compacts every five minutes, as etcd does.
+    #[must_use]
+    pub fn revisions(kept: i64) -> Self {
+        Self::Revisions { kept, every: Duration::from_secs(300) }
+    }
+
     /// The time after which the leader decides again whether to compact, also after a compaction
     /// that has failed.
     #[must_use]
@@ -54,7 +60,7 @@ impl Retention {
 /// period.
 #[derive(Debug)]
 pub(crate) struct Compactor {
-    retention: Retention,
+    pub(crate) retention: Retention,
     /// How long to wait before a compaction that was proposed counts as lost.
     retry: Duration,
     /// The time of the next decision.

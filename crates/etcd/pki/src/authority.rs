@@ -9,19 +9,20 @@ use rcgen::{
     SignatureAlgorithm, date_time_ymd,
 };
 use serde::{Deserialize, Serialize};
+use tls::ParsedCertificate;
 use x509_cert::der::{Decode, Encode, Tag, Tagged};
 use x509_cert::ext::pkix::{self, SubjectKeyIdentifier};
 use x509_cert::{Certificate, TbsCertificate};
 
+use crate::bundle;
 use crate::error::Error;
-use crate::token::{hash, new_secret, serial_of, unhex};
+use crate::token::{hash, hex, new_secret, serial_of, unhex};
 
-/// The life of an authority, and the longest of any certificate. It outlasts a cluster, because
-/// authorities are not renewed.
-const LIFE_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);
+/// The life of a generated CA, and the longest of any certificate. It outlasts a cluster.
+pub const LIFE_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);
 
 /// A certificate is valid from this long before it is signed, because clocks differ.
-const BACKDATED: Duration = Duration::from_secs(3_600);
+pub const BACKDATED: Duration = Duration::from_secs(3_600);
 
 /// The length of an uncompressed point on the curve P-256.
 const POINT_BYTES: usize = 65;
@@ -29,7 +30,7 @@ const POINT_BYTES: usize = 65;
 /// A certificate that can sign others, and its key.
 #[derive(Clone, Deserialize, Serialize)]
 pub struct Authority {
-    /// In PEM.
+    /// Its certificate, followed by those of its issuers, in PEM.
     pub certificate: String,
     pub(crate) key: String,
 }
@@ -42,6 +43,8 @@ pub struct Key(KeyPair);
 pub enum Purpose {
     /// To connect.
     Client,
+    /// To connect without being a user. The name is not a common name.
+    Anonymous,
     /// To accept connections.
     Server,
     /// For both.
@@ -71,6 +74,13 @@ impl Key {
         Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
     }
 
+    /// The key in a PEM text that belongs to this certificate.
+    #[must_use]
+    pub fn of(certificate: &ParsedCertificate, keys: &str) -> Option<Self> {
+        let mut keys = bundle::keys(keys).into_iter().flat_map(|key| KeyPair::from_pem(&key));
+        keys.find(|key| certificate.public_key().ends_with(&hex(key.der_bytes()))).map(Self)
+    }
+
     /// The public key, for [`Authority::sign`].
     #[must_use]
     pub fn public(&self) -> Vec<u8> {
@@ -89,42 +99,44 @@ impl Authority {
     pub fn generate(name: &str) -> Result<Self, Error> {
         let mut params = params(&format!("{name} {:.8}", new_secret()), &[], LIFE_MAX)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        // A CA from a machine whose clock is ahead must work on the others.
+        params.not_before = params.not_before.min(date_time_ymd(2026, 1, 1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = Key::generate()?;
         Ok(Self { certificate: params.self_signed(&key.0)?.pem(), key: key.reveal() })
     }
 
-    /// An existing authority, from the PEM of its certificate and of its key. Fails unless it can
-    /// sign.
-    pub fn adopt(certificate: &str, key: &str) -> Result<Self, Error> {
-        let block = |text: &str, tag: &str| {
-            let blocks = pem::parse_many(text).unwrap_or_default();
-            let found = blocks.iter().find(|block| block.tag().ends_with(tag));
-            found
-                .map(pem::encode)
-                .ok_or_else(|| Error(format!("the authority has no {tag} in PEM")))
+    /// An existing CA, from its key and from its chain in any order. Fails unless it can sign.
+    pub fn adopt(certificates: &str, key: &str) -> Result<Self, Error> {
+        let refused = |why: &str| Err(Error(why.to_owned()));
+        let (mut others, Some(key)) =
+            (bundle::parse(certificates), bundle::keys(key).into_iter().next())
+        else {
+            return refused("the authority has no PRIVATE KEY in PEM");
         };
-        let this = Self {
-            certificate: block(certificate, "CERTIFICATE")?,
-            key: block(key, "PRIVATE KEY")?,
-        };
-        let (own, refused) = (parse(&this.certificate)?, |why: &str| Err(Error(why.to_owned())));
+        if others.is_empty() {
+            return refused("the authority has no CERTIFICATE in PEM");
+        }
+        let mut this = Self { certificate: String::new(), key };
+        this.key()?;
+        let mut next = others.iter().position(|it| Key::of(it, &this.key).is_some());
+        while let Some(certificate) = next.map(|at| others.remove(at)) {
+            this.certificate += &bundle::encode([&certificate]);
+            next = others.iter().position(|it| *it != certificate && certificate.is_signed_by(it));
+        }
+        if this.certificate.is_empty() {
+            return refused("the authority's key does not match its certificate");
+        }
+        let own = parse(&bundle::first(&this.certificate))?;
         if !matches!(own.get::<pkix::BasicConstraints>(), Ok(Some((_, it))) if it.ca) {
             return refused("the authority's certificate may not sign others: it lacks CA:TRUE");
         }
         if own.validity.not_after.to_system_time() < SystemTime::now() {
             return refused("the authority's certificate has expired");
         }
-        if own.subject_public_key_info.subject_public_key.raw_bytes() != this.key()?.der_bytes() {
-            return refused("the authority's key does not match its certificate");
-        }
         let (serial, purpose) = (&serial_of(&new_secret()), Purpose::Client);
-        let subject = Subject { name: "test", hosts: &[], purpose, serial, life: Duration::ZERO };
-        if parse(&this.sign(subject, &Key::generate()?.public())?)?.issuer != own.subject {
-            return refused(
-                "the authority's name repeats an attribute, or has an unusual encoding",
-            );
-        }
+        let subject = Subject { name: "test", hosts: &[], purpose, serial, life: BACKDATED };
+        this.sign(subject, &Key::generate()?.public())?;
         Ok(this)
     }
 
@@ -134,7 +146,8 @@ impl Authority {
         key.map(hash).map_err(|error| Error(error.to_string()))
     }
 
-    /// Makes a certificate in PEM for a [public key](Key::public).
+    /// Makes a certificate in PEM for a [public key](Key::public), with the intermediate CAs.
+    /// Fails if the CA's constraints or its validity would make it unusable.
     pub fn sign(&self, subject: Subject<'_>, public_key: &[u8]) -> Result<String, Error> {
         if public_key.len() != POINT_BYTES {
             return Err(Error("the public key is not a point on the curve P-256".to_owned()));
@@ -144,17 +157,31 @@ impl Authority {
         params.serial_number = Some(serial.into());
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match subject.purpose {
-            Purpose::Client => vec![ClientAuth],
+            Purpose::Client | Purpose::Anonymous => vec![ClientAuth],
             Purpose::Server => vec![ServerAuth],
             Purpose::Peer => vec![ServerAuth, ClientAuth],
         };
-        let (own, mut issuer) = (parse(&self.certificate)?, CertificateParams::default());
+        if matches!(subject.purpose, Purpose::Anonymous) {
+            params.distinguished_name.remove(DnType::CommonName);
+            params.distinguished_name.push(DnType::OrganizationName, subject.name);
+        }
+        let (own, mut issuer) =
+            (parse(&bundle::first(&self.certificate))?, CertificateParams::default());
         issuer.distinguished_name = name_of(&own)?;
         if let Ok(Some((_, SubjectKeyIdentifier(id)))) = own.get() {
             issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.into_bytes());
             params.use_authority_key_identifier_extension = true;
         }
-        Ok(params.signed_by(&Point(public_key), &Issuer::new(issuer, self.key()?))?.pem())
+        let signed = params.signed_by(&Point(public_key), &Issuer::new(issuer, self.key()?))?;
+        if parse(&signed.pem())?.issuer != own.subject {
+            let why = "the authority's name repeats an attribute, or has an unusual encoding";
+            return Err(Error(why.to_owned()));
+        }
+        let chain = bundle::parse(&self.certificate);
+        let verified = ParsedCertificate::from_der(signed.der())
+            .and_then(|it| it.verify(&chain, subject.hosts.first().copied()));
+        verified.map_err(|why| Error(format!("the CA cannot issue a valid certificate: {why}")))?;
+        Ok(signed.pem() + &bundle::encode(chain.iter().filter(|ca| !ca.is_signed_by(ca))))
     }
 
     fn key(&self) -> Result<KeyPair, Error> {
@@ -171,6 +198,13 @@ impl PublicKeyData for Point<'_> {
     fn algorithm(&self) -> &'static SignatureAlgorithm {
         &PKCS_ECDSA_P256_SHA256
     }
+}
+
+/// The life with which a certificate was signed.
+#[must_use]
+pub fn life_of(certificate: &ParsedCertificate) -> Duration {
+    let [start, end] = certificate.validity();
+    end.duration_since(start + BACKDATED).unwrap_or_default()
 }
 
 fn params(name: &str, hosts: &[&str], life: Duration) -> Result<CertificateParams, Error> {

@@ -1,9 +1,9 @@
 //! Small private files, and the files of variables that systemd and shells read.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use crate::error::Error;
@@ -14,9 +14,14 @@ const SPECIAL: [char; 4] = ['\\', '"', '$', '`'];
 /// The values of variables, by their names.
 pub type Variables = BTreeMap<String, String>;
 
-/// Durably creates a directory that only its owner can enter, unless it exists.
+/// Durably creates a directory that only its owner can enter, unless it exists. Any user can pass
+/// through the parents that this creates, so the directory can get another owner.
 pub fn make_directory(path: &Path) -> Result<(), Error> {
+    let parents = path.ancestors().skip(1);
+    let missing = Vec::from_iter(parents.take_while(|it| *it != Path::new("") && !it.exists()));
+    let open = |parent: &Path| fs::set_permissions(parent, Permissions::from_mode(0o755));
     (path.parent().map_or(Ok(()), fs::create_dir_all))
+        .and_then(|()| missing.into_iter().try_for_each(open))
         .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(path))
         .and_then(|()| home::sync_ancestors(path))
         .map_err(Error::file("create", path))
@@ -27,8 +32,26 @@ pub fn read(path: &Path) -> Result<String, Error> {
     go::read_input_to_string(path).map_err(Error::file("read", path))
 }
 
+/// The password in a file, without what editors add at its ends.
+pub fn read_password(path: &Path) -> Result<String, Error> {
+    match read(path)?.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+        "" => Err(Error(format!("{} has no password", path.display()))),
+        password => Ok(password.to_owned()),
+    }
+}
+
 /// Replaces a file atomically and durably. Only its owner can read it.
 pub fn write(path: &Path, text: &str) -> Result<(), Error> {
+    write_like(path, text, None)
+}
+
+/// Like [`write()`], but an existing file keeps its owner, its mode and the links to it.
+pub fn replace(path: &Path, text: &str) -> Result<(), Error> {
+    let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    write_like(&target, text, target.metadata().ok().as_ref())
+}
+
+fn write_like(path: &Path, text: &str, model: Option<&Metadata>) -> Result<(), Error> {
     if path.metadata().is_ok_and(|old| !old.is_file()) {
         return Err(Error(format!("{} is not a regular file", path.display())));
     }
@@ -36,6 +59,10 @@ pub fn write(path: &Path, text: &str) -> Result<(), Error> {
     remove(&pending)?;
     let replace = || {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&pending)?;
+        if let Some(model) = model {
+            fchown(&file, Some(model.uid()), Some(model.gid()))?;
+            file.set_permissions(model.permissions())?;
+        }
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;
         fs::rename(&pending, path)?;
         std::path::absolute(path)?.parent().map_or(Ok(()), home::sync_names)

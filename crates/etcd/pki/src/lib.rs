@@ -9,8 +9,8 @@
 //!
 //! - The key of a certificate is made where it is used, and is never sent.
 //! - A file appears whole or not at all, and only its owner can read it.
-//! - The certificates with which a machine logs in keep one serial number when they are renewed. So
-//!   one revocation ends all of them.
+//! - The serial numbers with which a machine logs in share a prefix, so one revocation covers all.
+//! - A certificate is verified before it is handed out.
 //!
 //! # What it does not know
 //!
@@ -18,16 +18,25 @@
 //!
 //! # Where to start
 //!
-//! [`MachineDir`], then [`Authority`].
+//! [`MachineDir`], then [`CaState`] and [`Keyring`].
 
 mod authority;
+pub mod bundle;
+mod ca_state;
 mod error;
 mod files;
+mod keyring;
 mod machine;
 mod token;
 
-pub use authority::{Authority, Key, Purpose, Subject};
+pub use authority::{Authority, BACKDATED, Key, LIFE_MAX, Purpose, Subject, life_of};
+pub use ca_state::{CaPair, CaState, RotationPhase};
 pub use error::Error;
-pub use files::{Variables, make_directory, read, read_variables, write, write_variables};
-pub use machine::{Authorities, Credential, Issued, MachineDir, MachineKeys, PublicKeys};
-pub use token::{Token, hash, new_secret, serial_of};
+pub use files::{
+    Variables, make_directory, read, read_password, read_variables, replace, write, write_variables,
+};
+pub use keyring::{
+    Authorities, CertificateProfile, Credential, Issued, Keyring, MachineKeys, PublicKeys,
+};
+pub use machine::{ClusterCache, MachineDir};
+pub use token::{Token, hash, new_secret, serial_of, serial_prefix};

@@ -1,17 +1,26 @@
 //! What a machine keeps outside its data directory. `docs/certificates.md` lists the files.
 
+use std::collections::BTreeSet;
 use std::env;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::fs::File;
+use std::path::PathBuf;
+use std::time::SystemTime;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tls::ParsedCertificate;
 use urls::Url;
 
-use crate::authority::{Authority, Key, Purpose, Subject};
+use crate::authority::{Key, life_of};
+use crate::bundle;
+use crate::ca_state::{CaPair, CaState};
 use crate::error::Error;
-use crate::files::{read, remove, write};
-use crate::token::{hash, new_secret, serial_of};
+use crate::files::{Variables, read, remove, write};
+use crate::keyring::{CertificateProfile, Credential, Issued, Keyring, LOOPBACK, MachineKeys};
 
+const CA_STATE: &str = "ca.json";
+const CACHE: &str = "cluster.json";
+const CHAIN: &str = "ca-chain.crt";
 const CREDENTIAL: &str = "credential.json";
 const PEERS: &str = "peers";
 const KEYS: [&str; 2] = ["ca.key", "peer-ca.key"];
@@ -24,90 +33,14 @@ const CERTIFICATES: [&str; 3] = [MachineDir::SERVER, MachineDir::PEER, MachineDi
 #[derive(Clone, Debug)]
 pub struct MachineDir(pub PathBuf);
 
-/// With this, a machine gets certificates for as long as it belongs to the cluster.
-#[derive(Clone, Deserialize, Serialize)]
-pub struct Credential {
-    /// The cluster stores only its hash.
-    pub secret: String,
-    /// The name of its member.
-    pub name: String,
-    /// The peer URL of its member.
-    pub peer_url: String,
-}
-
-/// Both authorities of a cluster.
-#[derive(Clone, Deserialize, Serialize)]
-pub struct Authorities {
-    /// It signs for clients, and for the servers that they use.
-    pub clients: Authority,
-    /// It signs only for members, so a client's certificate is never a peer's.
-    pub peers: Authority,
-}
-
-/// The new keys of a machine's certificates.
-pub struct MachineKeys([Key; 3]);
-
-/// Their public keys.
-#[derive(Deserialize, Serialize)]
-pub struct PublicKeys([Vec<u8>; 3]);
-
-/// What a machine gets from the authorities, in PEM.
-#[derive(Deserialize, Serialize)]
-pub struct Issued {
-    certificates: [String; 3],
-    authorities: [String; 2],
-    keys: Option<[String; 2]>,
-}
-
-impl MachineKeys {
-    /// New keys.
-    pub fn generate() -> Result<Self, Error> {
-        Ok(Self([Key::generate()?, Key::generate()?, Key::generate()?]))
-    }
-
-    /// What the authorities sign.
-    #[must_use]
-    pub fn public(&self) -> PublicKeys {
-        PublicKeys(self.0.each_ref().map(Key::public))
-    }
-}
-
-impl Authorities {
-    /// Signs the certificates of a machine. The result includes the keys of the authorities.
-    pub fn issue(
-        &self,
-        machine: &Credential,
-        keys: &PublicKeys,
-        life: Duration,
-    ) -> Result<Issued, Error> {
-        let (Self { clients, peers }, PublicKeys([server, peer, root])) = (self, keys);
-        let url = machine.peer_url.parse::<Url>().map_err(|error| Error(error.to_string()))?;
-        let [own, random] = [hash(&machine.secret), new_secret()].map(|digits| serial_of(&digits));
-        let (name, hosts) = (&machine.name, &[url.host(), "localhost", "127.0.0.1", "::1"]);
-        let member = Subject { name, hosts, purpose: Purpose::Peer, serial: &own, life };
-        let user = Subject { name: "root", hosts: &[], purpose: Purpose::Client, ..member };
-        Ok(Issued {
-            certificates: [
-                // Browsers refuse a server whose serial number they have seen with another key.
-                clients.sign(
-                    Subject { purpose: Purpose::Server, serial: &random, ..member },
-                    server,
-                )?,
-                peers.sign(member, peer)?,
-                clients.sign(user, root)?,
-            ],
-            authorities: [clients, peers].map(|authority| authority.certificate.clone()),
-            keys: Some([clients, peers].map(|authority| authority.key.clone())),
-        })
-    }
-}
-
-impl Issued {
-    /// The same for a machine that is no voter.
-    #[must_use]
-    pub fn without_keys(self) -> Self {
-        Self { keys: None, ..self }
-    }
+/// What a machine has last learned from its cluster, for the time before its member runs.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ClusterCache {
+    /// The values from `etcdctl config set`.
+    pub settings: Variables,
+    /// Whether all members revoke by the prefix of a serial number.
+    pub has_unique_serials: bool,
 }
 
 impl MachineDir {
@@ -127,6 +60,10 @@ impl MachineDir {
     pub const ETCDCTL: &str = "etcdctl.env";
     /// The directory in which the cluster is known to have backups.
     pub const USED_TARGET: &str = "backup-target";
+    /// Exists until `init` is done or its member has served. It names the source of a restore.
+    pub const UNFINISHED: &str = "unfinished";
+    /// Exists until the member has told its cluster of a new address.
+    pub const MOVING: &str = "moving";
     /// The directory that the packaged unit reads.
     pub const OF_SYSTEM: &str = "/etc/etcdd/machine";
 
@@ -152,15 +89,24 @@ impl MachineDir {
 
     /// The machine's credential.
     pub fn credential(&self) -> Result<Credential, Error> {
-        let path = self.file(CREDENTIAL);
-        serde_json::from_str(&read(&path)?)
-            .map_err(|_| Error(format!("{} is damaged", path.display())))
+        self.read_json(CREDENTIAL)
     }
 
     /// Stores or removes the credential.
     pub fn set_credential(&self, credential: Option<&Credential>) -> Result<(), Error> {
-        let json = credential.map(|it| serde_json::to_string(it).expect("it is plain data"));
-        self.set(CREDENTIAL, json.as_deref())
+        self.set_json(CREDENTIAL, credential)
+    }
+
+    /// What the machine has last learned. A running member replaces a missing or damaged file.
+    #[must_use]
+    pub fn cache(&self) -> ClusterCache {
+        self.read_json(CACHE).unwrap_or_default()
+    }
+
+    /// Replaces that.
+    pub fn set_cache(&self, cache: &ClusterCache) -> Result<(), Error> {
+        let _lock = self.lock()?;
+        self.set_json(CACHE, Some(cache))
     }
 
     /// Whether the machine has the keys of the authorities.
@@ -174,51 +120,122 @@ impl MachineDir {
         KEYS.iter().try_for_each(|name| self.set(name, None))
     }
 
-    /// The authorities, if the machine [can sign](Self::can_sign).
-    pub fn authorities(&self) -> Result<Authorities, Error> {
-        let authority = |at: usize| -> Result<_, Error> {
-            let certificate = read(&self.file(AUTHORITIES[at]))?;
-            Ok(Authority { certificate, key: read(&self.file(KEYS[at]))? })
-        };
-        Ok(Authorities { clients: authority(0)?, peers: authority(1)? })
+    /// The CAs with their keys, if the machine [can sign](Self::can_sign).
+    pub fn keyring(&self) -> Result<Keyring, Error> {
+        let [clients, peers] = KEYS.map(|name| read(&self.file(name)));
+        Ok(Keyring { state: self.ca_state()?, keys: [clients?, peers?] })
     }
 
-    /// The [fingerprint](Authority::fingerprint) of the peers' authority.
-    pub fn fingerprint(&self) -> Result<String, Error> {
-        Authority::fingerprint(&read(&self.file(Self::PEER_AUTHORITY))?)
-    }
-
-    /// Stores new certificates, and stores or removes the keys of the authorities.
-    pub fn install(&self, keys: &MachineKeys, issued: &Issued) -> Result<(), Error> {
-        // The keys come after their certificates, so a machine that can sign has both.
-        for (at, name) in AUTHORITIES.into_iter().enumerate() {
-            self.set(name, Some(&issued.authorities[at]))?;
-            self.set(KEYS[at], issued.keys.as_ref().map(|keys| &*keys[at]))?;
+    /// The cluster's CAs, without those that an operator has appended to the files.
+    pub fn ca_state(&self) -> Result<CaState, Error> {
+        if self.file(CA_STATE).exists() {
+            return self.read_json(CA_STATE);
         }
+        let own = |at: usize| {
+            let path = self.file(AUTHORITIES[at]);
+            let (all, leaf) = (bundle::parse(&read(&path)?), self.certificate(CERTIFICATES[at]));
+            let found = (all.iter().find(|ca| Key::of(ca, &self.text(KEYS[at])).is_some()))
+                .or_else(|| all.iter().find(|ca| leaf.iter().any(|it| it.is_signed_by(ca))))
+                .or(all.first());
+            let missing = || Error(format!("{} has no certificate", path.display()));
+            found.map(|ca| bundle::encode([ca])).ok_or_else(missing)
+        };
+        Ok(CaState { current: [own(0)?, own(1)?], ..CaState::default() })
+    }
+
+    /// Adopts a [later](CaState::succeeds) state of the CAs. Returns whether this is one.
+    pub fn advance(&self, state: &CaState) -> Result<bool, Error> {
+        let _lock = self.lock()?;
+        let is_later = state.succeeds(&self.ca_state()?);
+        if is_later {
+            self.write_state(state)?;
+        }
+        Ok(is_later)
+    }
+
+    /// Stores the keys of CAs that the cluster is about to trust.
+    pub fn add_keys(&self, keyring: &Keyring) -> Result<(), Error> {
+        let _lock = self.lock()?;
+        self.merge_keys(&keyring.keys)
+    }
+
+    /// Stores new certificates, and stores or removes the keys of the CAs.
+    pub fn install(&self, keys: &MachineKeys, issued: &Issued) -> Result<(), Error> {
+        let (_lock, state) = (self.lock()?, issued.state());
+        if self.ca_state().is_ok_and(|own| own.succeeds(&state)) {
+            return Err(Error(
+                "the certificates are from before a step of a CA rotation".to_owned(),
+            ));
+        }
+        // The keys come after their certificates, so a machine that can sign has both.
+        self.write_state(&state)?;
+        issued.keys.as_ref().map_or_else(|| self.delete_keys(), |keys| self.merge_keys(keys))?;
         for (at, name) in CERTIFICATES.into_iter().enumerate() {
             self.set(name, Some(&format!("{}{}", issued.certificates[at], keys.0[at].reveal())))?;
         }
         Ok(())
     }
 
-    /// Signs and stores new certificates for this machine, with the authorities themselves.
-    pub fn renew(&self, authorities: &Authorities, life: Duration) -> Result<(), Error> {
+    /// Signs and stores new certificates for this machine, with the CAs themselves.
+    pub fn renew(&self, keyring: &Keyring, profile: &CertificateProfile) -> Result<(), Error> {
         let keys = MachineKeys::generate()?;
-        self.install(&keys, &authorities.issue(&self.credential()?, &keys.public(), life)?)
+        self.install(&keys, &keyring.issue(&self.credential()?, &keys.public(), profile)?)
     }
 
-    /// The time until half of a certificate's life is over, or half of `life` if that is shorter.
-    /// A damaged one is due at once.
+    /// The first certificate in one of the machine's files.
     #[must_use]
-    pub fn until_renewal(&self, life: Duration) -> Duration {
-        let left = |path: &Path| {
-            let written = path.metadata().ok()?.modified().ok()?;
-            let expires = tls::Expiry::of_file(path).ok()?.first()?.not_after;
-            (written + expires.duration_since(written).ok()?.min(life) / 2)
-                .duration_since(SystemTime::now())
-                .ok()
+    pub fn certificate(&self, name: &str) -> Option<ParsedCertificate> {
+        bundle::parse(&self.text(name)).into_iter().next()
+    }
+
+    /// Whether all the machine's certificates are from these CAs.
+    #[must_use]
+    pub fn is_certified_by(&self, [clients, peers]: &CaPair) -> bool {
+        CERTIFICATES.into_iter().zip([clients, peers, clients]).all(|(name, chain)| {
+            let signers = bundle::parse(chain);
+            self.certificate(name).zip(signers.first()).is_some_and(|(it, ca)| it.is_signed_by(ca))
+        })
+    }
+
+    /// The SANs of the server certificate, without those of the loopback interface.
+    #[must_use]
+    pub fn sans(&self) -> BTreeSet<String> {
+        let names = self.certificate(Self::SERVER).map(|it| it.names()).unwrap_or_default();
+        let addresses = names.addresses.iter().map(ToString::to_string);
+        let hosts = names.hosts.iter().map(|host| host.to_lowercase());
+        hosts.chain(addresses).filter(|it| !LOOPBACK.contains(&&**it)).collect()
+    }
+
+    /// Why the machine needs new certificates, if it does. The profile's SANs must include the
+    /// machine's own host.
+    #[must_use]
+    pub fn renewal_reason(
+        &self,
+        profile: &CertificateProfile,
+        now: SystemTime,
+    ) -> Option<&'static str> {
+        for name in CERTIFICATES {
+            let Some(certificate) = self.certificate(name) else { return Some("one is damaged") };
+            let ([start, end], life) = (certificate.validity(), life_of(&certificate));
+            if now < start {
+                return Some("they are not valid yet, so a clock is or was wrong");
+            }
+            if now >= end - life + life.min(profile.life) / 2 {
+                return Some("half of their life is over");
+            }
+        }
+        if self.ca_state().is_ok_and(|state| !self.is_certified_by(state.for_machines())) {
+            return Some("they are from another CA");
+        }
+        let wanted = profile.sans.iter().filter(|it| !LOOPBACK.contains(&it.as_str()));
+        // The server certificate may have had a new address as an extra SAN already.
+        let lacks_address = || {
+            let (host, state) = (self.credential().ok()?.host().ok()?, self.ca_state().ok()?);
+            self.certificate(Self::PEER)?
+                .verify(&bundle::parse(&state.for_machines()[1]), Some(&host))
+                .err()
         };
-        CERTIFICATES.iter().map(|name| left(&self.file(name))).min().flatten().unwrap_or_default()
+        (wanted.ne(&self.sans()) || lacks_address().is_some()).then_some("they have other SANs")
     }
 
     /// The peer URLs that this machine has last known.
@@ -242,4 +259,62 @@ impl MachineDir {
             None => remove(&path),
         }
     }
+
+    /// The state is written last, so an interrupted change is repeated.
+    fn write_state(&self, state: &CaState) -> Result<(), Error> {
+        let former = self.ca_state().ok();
+        for (at, name) in AUTHORITIES.into_iter().enumerate() {
+            // The root above an intermediate CA is not trusted: its other CAs could certify `root`.
+            let trusted = |state: &CaState| {
+                String::from_iter(state.trusted().map(|pair| bundle::first(&pair[at])))
+            };
+            let unwanted =
+                former.as_ref().map(trusted).unwrap_or_default() + &state.retired_bundle();
+            self.set(name, Some(&bundle::update(&self.text(name), &trusted(state), &unwanted)))?;
+        }
+        let retired = bundle::parse(&state.retired_bundle());
+        for name in KEYS.into_iter().filter(|_| !retired.is_empty() && self.can_sign()) {
+            let mut keys = bundle::keys(&read(&self.file(name))?);
+            keys.retain(|key| retired.iter().all(|ca| Key::of(ca, key).is_none()));
+            self.set(name, Some(&keys.concat()))?;
+        }
+        let has_issuers = state.trusted().any(|[chain, _]| bundle::parse(chain).len() > 1);
+        self.set(CHAIN, has_issuers.then(|| state.client_bundle()).as_deref())?;
+        self.set_json(CA_STATE, (has_issuers || state.version > 0).then_some(state))
+    }
+
+    /// Keeps the present keys, because a rotation may just be starting with one of them.
+    fn merge_keys(&self, added: &[String; 2]) -> Result<(), Error> {
+        for (name, added) in KEYS.into_iter().zip(added) {
+            let (added, mut kept) = (bundle::keys(added), bundle::keys(&self.text(name)));
+            kept.retain(|key| !added.contains(key));
+            self.set(name, Some(&(added.concat() + &kept.concat())))?;
+        }
+        Ok(())
+    }
+
+    /// Keeps out other threads and processes that change several files.
+    fn lock(&self) -> Result<File, Error> {
+        let locked = File::open(&self.0).and_then(|file| file.lock().map(|()| file));
+        locked.map_err(Error::file("lock", &self.0))
+    }
+
+    /// The text of a file that may be missing.
+    fn text(&self, name: &str) -> String {
+        read(&self.file(name)).unwrap_or_default()
+    }
+
+    fn read_json<T: DeserializeOwned>(&self, name: &str) -> Result<T, Error> {
+        let path = self.file(name);
+        serde_json::from_str(&read(&path)?)
+            .map_err(|_| Error(format!("{} is damaged", path.display())))
+    }
+
+    fn set_json(&self, name: &str, value: Option<&impl Serialize>) -> Result<(), Error> {
+        let json = value.map(|it| serde_json::to_string(it).expect("it is plain data"));
+        self.set(name, json.as_deref())
+    }
 }
+
+#[cfg(test)]
+mod tests;

@@ -73,7 +73,13 @@ pub fn serial_of(digits: &str) -> String {
     format!("4{digits:.31}")
 }
 
-fn hex(bytes: &[u8]) -> String {
+/// How the serial numbers of a machine begin, from the hash of its credential.
+#[must_use]
+pub fn serial_prefix(hash: &str) -> String {
+    format!("4{hash:.23}")
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

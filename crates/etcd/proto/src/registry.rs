@@ -1,13 +1,14 @@
 //! The rules of the autopilot's replicated state.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::autopilotpb::{Registry, Token};
+use crate::autopilotpb::{Certificate, Registry, Token};
 
 impl Registry {
     /// The limit of the encoding. Each change is an entry with the whole registry. This is enough
-    /// for about 3,000 certificates.
+    /// for about 1,500 certificates.
     pub const BYTES_MAX: usize = 256 << 10;
 
     /// Whether a member with this name belongs into the cluster.
@@ -16,18 +17,40 @@ impl Registry {
         self.names.is_empty() || self.names.iter().any(|wanted| wanted == name)
     }
 
+    /// The user certificates that are neither revoked nor replaced. They may have expired.
+    pub fn certificates_in_use(&self) -> impl Iterator<Item = &Certificate> {
+        let valid = || self.certificates.iter().filter(|it| !it.is_revoked);
+        // A revoked replacement counts only if its file was written, as a later renewal shows.
+        let written = BTreeSet::from_iter(self.certificates.iter().map(|it| &it.replaces));
+        let replacing =
+            self.certificates.iter().filter(|it| !it.is_revoked || written.contains(&it.serial));
+        let replaced = BTreeSet::from_iter(replacing.map(|it| &it.replaces));
+        valid().filter(move |it| !replaced.contains(&it.serial))
+    }
+
     /// The registry of a cluster that is restored from this one; `None` if nothing remains.
     #[must_use]
     pub fn for_snapshot(&self) -> Option<Self> {
         let origin = if self.history.is_empty() { &self.restored_from } else { &self.history };
         let kept = Self {
             replaced: Vec::new(),
+            replaced_urls: BTreeMap::new(),
             drained: Vec::new(),
             history: String::new(),
             restored_from: origin.clone(),
             ..self.clone()
         };
         (kept != Self { version: self.version, ..Self::default() }).then_some(kept)
+    }
+}
+
+impl Certificate {
+    /// Whether a quarter of its life or less is left, and at most 30 days. Renewals come earlier.
+    #[must_use]
+    pub fn is_expiring(&self, now_s: i64) -> bool {
+        const NOTICE_MAX_S: i64 = 30 * 24 * 3_600;
+        let notice_s = if self.life_seconds > 0 { self.life_seconds / 4 } else { NOTICE_MAX_S };
+        self.expires.saturating_sub(now_s) <= notice_s.min(NOTICE_MAX_S)
     }
 }
 

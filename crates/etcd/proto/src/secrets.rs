@@ -4,7 +4,7 @@
 use core::fmt;
 
 use crate::authpb::User;
-use crate::autopilotpb::{BackupFactsResponse, TokenCreateResponse};
+use crate::autopilotpb::{BackupFactsResponse, CaRotateRequest, TokenCreateResponse};
 use crate::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
     InternalAuthenticateRequest,
@@ -29,6 +29,7 @@ shown! {
     AuthenticateRequest: name;
     AuthenticateResponse: header;
     BackupFactsResponse: registry_version history restored_from timeline run peer_urls;
+    CaRotateRequest: step force;
     InternalAuthenticateRequest: name;
     TokenCreateResponse: ;
     User: name roles options;

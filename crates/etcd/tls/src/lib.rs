@@ -48,6 +48,7 @@ mod expiry;
 pub mod fuzzing;
 pub mod http1;
 mod names;
+mod parsed;
 mod protocol;
 mod proxy;
 mod read;
@@ -69,8 +70,9 @@ pub use self::connector::{Connector, Stream};
 pub use self::error::{Error, innermost};
 pub use self::expiry::Expiry;
 pub use self::names::Names;
+pub use self::parsed::ParsedCertificate;
 pub use self::protocol::{BadProtocol, Protocol};
-pub use self::revocations::{Revocable, Revocations};
+pub use self::revocations::{Revocable, RevocationRules, Revocations};
 pub use self::secured::Secured;
 #[cfg(feature = "self-made")]
 pub use self::self_made::self_made;

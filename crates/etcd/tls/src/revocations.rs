@@ -1,70 +1,183 @@
 //! Certificates that are revoked while a server runs, without a file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::slice;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
+use std::time::SystemTime;
 
-use parking_lot::RwLock;
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::x509::Certificate;
+use crate::parsed::ParsedCertificate;
 
-/// The serial numbers of revoked certificates. Clones share them.
+/// The revoked certificates of a server, and its open connections. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Revocations(Arc<Revoked>);
+pub struct Revocations(Arc<Mutex<ConnectionTable>>);
 
-#[derive(Debug, Default)]
-struct Revoked {
-    /// Counts the changes, so that a connection takes the lock only after one.
-    changes: AtomicU64,
-    serials: RwLock<BTreeSet<String>>,
+/// Which clients a server refuses and disconnects. The default affects none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RevocationRules {
+    /// The revoked [serial numbers](ParsedCertificate::serial).
+    pub serials: BTreeSet<String>,
+    /// Serial numbers with one of these prefixes are revoked, too.
+    pub serial_prefixes: Vec<String>,
+    /// A certificate with such a common name is revoked if its validity began by that time.
+    pub common_names: BTreeMap<String, SystemTime>,
+    /// The prefixes of the serial numbers that are exempt from `common_names`.
+    pub exempt_prefixes: Vec<String>,
+    /// The CAs whose signatures no longer count.
+    pub retired_cas: Vec<ParsedCertificate>,
+    /// The [keys](ParsedCertificate::public_key) whose connections outlive a retired CA.
+    pub spared_keys: BTreeSet<String>,
+    /// Whether a client may omit its certificate. With `None`, the TLS settings decide.
+    pub admits_anonymous: Option<bool>,
 }
 
 /// A connection whose reads and writes fail once its client's certificate is revoked.
 #[derive(Debug)]
 pub struct Revocable<S> {
     stream: S,
-    serial: Option<String>,
+    registration: Registration,
+}
+
+#[derive(Debug, Default)]
+struct ConnectionTable {
+    rules: RevocationRules,
+    /// By the encoded chain, because many connections present the same one.
+    groups: BTreeMap<Arc<[u8]>, ConnectionGroup>,
+    last_id: u64,
+}
+
+#[derive(Debug)]
+struct ConnectionGroup {
+    chain: Vec<ParsedCertificate>,
+    signals: BTreeMap<u64, Arc<CloseSignal>>,
+}
+
+#[derive(Debug, Default)]
+struct CloseSignal {
+    is_set: AtomicBool,
+    reader: AtomicWaker,
+}
+
+/// Removes a connection from its table when it is dropped.
+#[derive(Debug)]
+struct Registration {
     revocations: Revocations,
-    /// The number of changes after which the certificate was last found valid.
-    checked: u64,
+    group: Arc<[u8]>,
+    id: u64,
+    signal: Arc<CloseSignal>,
 }
 
 impl Revocations {
     /// Replaces the serial numbers. They are in lower-case hexadecimal, without leading zero bytes.
     pub fn set(&self, serials: BTreeSet<String>) {
-        *self.0.serials.write() = serials;
-        self.0.changes.fetch_add(1, Ordering::Release);
+        self.set_rules(RevocationRules { serials, ..RevocationRules::default() });
+    }
+
+    /// Replaces the rules, and closes the connections that they exclude.
+    pub fn set_rules(&self, rules: RevocationRules) {
+        let mut table = self.0.lock();
+        if table.rules == rules {
+            return;
+        }
+        for (_, group) in table.groups.extract_if(.., |_, group| rules.excludes(&group.chain)) {
+            group.signals.values().for_each(|signal| signal.set());
+        }
+        table.rules = rules;
     }
 
     /// Watches over a connection whose client has presented this certificate.
     pub fn guard<S>(&self, stream: S, shown: Option<&CertificateDer<'_>>) -> Revocable<S> {
-        let serial = shown.and_then(|der| Some(hex(Certificate::read(der).ok()?.serial())));
-        Revocable { stream, serial, revocations: self.clone(), checked: 0 }
+        self.guard_chain(stream, shown.map(slice::from_ref).unwrap_or_default())
+    }
+
+    /// Like [`guard`](Self::guard), with the intermediate certificates.
+    pub fn guard_chain<S>(&self, stream: S, shown: &[CertificateDer<'_>]) -> Revocable<S> {
+        let encoded: Arc<[u8]> = shown.iter().flat_map(|der| der.iter().copied()).collect();
+        let chain = Vec::from_iter(shown.iter().flat_map(|der| ParsedCertificate::from_der(der)));
+        let (signal, mut table) = (Arc::<CloseSignal>::default(), self.0.lock());
+        // The rules may have changed during the handshake.
+        if table.rules.excludes(&chain) {
+            signal.set();
+        }
+        table.last_id += 1;
+        let (id, entry) = (table.last_id, table.groups.entry(encoded));
+        let group = Arc::clone(entry.key());
+        let members = entry.or_insert(ConnectionGroup { chain, signals: BTreeMap::new() });
+        members.signals.insert(id, Arc::clone(&signal));
+        let registration = Registration { revocations: self.clone(), group, id, signal };
+        Revocable { stream, registration }
+    }
+
+    /// The client certificates of the open connections.
+    #[must_use]
+    pub fn connected(&self) -> Vec<ParsedCertificate> {
+        self.0.lock().groups.values().filter_map(|group| group.chain.first().cloned()).collect()
     }
 
     pub(crate) fn contains(&self, serial: &str) -> bool {
-        self.0.serials.read().contains(serial)
+        self.0.lock().rules.revokes(serial)
+    }
+
+    pub(crate) fn admits_anonymous(&self) -> bool {
+        self.0.lock().rules.admits_anonymous == Some(true)
     }
 }
 
-pub(crate) fn hex(serial: &[u8]) -> String {
-    serial.iter().map(|byte| format!("{byte:02x}")).collect()
+impl RevocationRules {
+    fn revokes(&self, serial: &str) -> bool {
+        self.serials.contains(serial)
+            || self.serial_prefixes.iter().any(|it| serial.starts_with(it))
+    }
+
+    fn revokes_name(&self, leaf: &ParsedCertificate) -> bool {
+        let (limit, serial) = (self.common_names.get(&leaf.names().common_name), leaf.serial());
+        limit >= Some(&leaf.validity()[0])
+            && !self.exempt_prefixes.iter().any(|it| serial.starts_with(it))
+    }
+
+    fn excludes(&self, chain: &[ParsedCertificate]) -> bool {
+        let Some(leaf) = chain.first() else { return self.admits_anonymous == Some(false) };
+        let is_retired =
+            self.retired_cas.iter().any(|ca| chain.iter().any(|it| it.is_signed_by(ca)));
+        self.revokes(&leaf.serial())
+            || self.revokes_name(leaf)
+            || is_retired && !self.spared_keys.contains(&leaf.public_key())
+    }
+}
+
+impl CloseSignal {
+    fn set(&self) {
+        self.is_set.store(true, Ordering::Release);
+        self.reader.wake();
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let groups = &mut self.revocations.0.lock().groups;
+        let Some(group) = groups.get_mut(&self.group) else { return };
+        group.signals.remove(&self.id);
+        if group.signals.is_empty() {
+            groups.remove(&self.group);
+        }
+    }
 }
 
 impl<S: Unpin> Revocable<S> {
     fn unless_revoked(self: Pin<&mut Self>) -> io::Result<Pin<&mut S>> {
-        let Self { stream, serial, revocations, checked } = self.get_mut();
-        let changes = revocations.0.changes.load(Ordering::Acquire);
-        if changes != *checked && serial.as_ref().is_some_and(|it| revocations.contains(it)) {
+        if self.registration.signal.is_set.load(Ordering::Acquire) {
             return Err(io::Error::other("the client's certificate is revoked"));
         }
-        *checked = changes;
-        Ok(Pin::new(stream))
+        Ok(Pin::new(&mut self.get_mut().stream))
     }
 }
 
@@ -74,6 +187,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.registration.signal.reader.register(context.waker());
         self.unless_revoked()?.poll_read(context, buffer)
     }
 }

@@ -9,7 +9,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
-use crate::revocations::{Revocations, hex};
+use crate::parsed::hex;
+use crate::revocations::Revocations;
 use crate::x509::{self, Authorities, Certificate, Problem, Usage, Version};
 use crate::{Allowed, Error, Names, Settings, read};
 
@@ -197,6 +198,10 @@ impl OfClients {
 }
 
 impl ClientCertVerifier for OfClients {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.rules.revocations.admits_anonymous()
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.rules.subjects
     }

@@ -24,6 +24,7 @@ use crate::kv::Kv;
 use crate::lease::Lease;
 use crate::maintenance::Maintenance;
 use crate::repair::Repair;
+use crate::secrets::SecretFilter;
 use crate::shared::Shared;
 use crate::snapshot::Snapshots;
 use crate::upgrade::Upgrade;
@@ -45,6 +46,8 @@ pub enum Permission {
     Nothing,
     /// The caller must be `root`.
     Root,
+    /// The same, but in a cluster with its own CA also while authentication is disabled.
+    VerifiedRoot,
 }
 
 /// The member as an implementation of the contract. The other fields have the handlers.
@@ -61,6 +64,7 @@ pub(crate) struct Table {
     pub(crate) added: Services,
     pub(crate) maintenance: Maintenance,
     pub(crate) repair: Repair,
+    pub(crate) secrets: SecretFilter,
     pub(crate) snapshots: Snapshots,
     pub(crate) upgrade: Upgrade,
     pub(crate) users: Users,
@@ -126,6 +130,7 @@ impl Table {
             Permission::Nothing | Permission::Keys | Permission::Applied => Ok(()),
             Permission::Identity => self.shared.require_user(caller).await.map(drop),
             Permission::Root => self.shared.require_root(caller).await,
+            Permission::VerifiedRoot => Box::pin(self.shared.require_verified_root(caller)).await,
         }
     }
 
@@ -432,22 +437,30 @@ macro_rules! own_calls {
 
 own_calls! {
     Autopilot {
-        any Root added.autopilot: autopilot_status(autopilotpb::StatusRequest)
+        any Root secrets: autopilot_status(autopilotpb::StatusRequest)
             -> autopilotpb::StatusResponse;
         any Root added.autopilot: autopilot_configure(autopilotpb::ConfigureRequest)
             -> autopilotpb::Done;
         any Root added.autopilot: member_drain(autopilotpb::DrainRequest) -> autopilotpb::Done;
-        any Root added.autopilot: events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
-        any Root added.autopilot: token_create(autopilotpb::TokenCreateRequest)
+        any Root secrets: events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
+        any VerifiedRoot added.autopilot: token_create(autopilotpb::TokenCreateRequest)
             -> autopilotpb::TokenCreateResponse;
-        any Root added.autopilot: token_revoke(autopilotpb::RevokeRequest)
+        any VerifiedRoot added.autopilot: token_revoke(autopilotpb::RevokeRequest)
             -> autopilotpb::RevokeResponse;
-        any Root added.autopilot: cert_issue(autopilotpb::CertIssueRequest)
+        any VerifiedRoot added.autopilot: cert_issue(autopilotpb::CertIssueRequest)
             -> autopilotpb::CertIssueResponse;
-        any Root added.autopilot: cert_revoke(autopilotpb::RevokeRequest)
+        any VerifiedRoot added.autopilot: cert_revoke(autopilotpb::RevokeRequest)
             -> autopilotpb::RevokeResponse;
-        any Root added.autopilot: backup_facts(autopilotpb::BackupFactsRequest)
+        any Root secrets: backup_facts(autopilotpb::BackupFactsRequest)
             -> autopilotpb::BackupFactsResponse;
+        any VerifiedRoot added.autopilot: ca_status(autopilotpb::CaStatusRequest)
+            -> autopilotpb::CaStatusResponse;
+        any VerifiedRoot added.autopilot: ca_rotate(autopilotpb::CaRotateRequest)
+            -> autopilotpb::CaStatusResponse;
+        any VerifiedRoot added.autopilot: config_get(autopilotpb::ConfigGetRequest)
+            -> autopilotpb::ConfigResponse;
+        any VerifiedRoot added.autopilot: config_set(autopilotpb::ConfigSetRequest)
+            -> autopilotpb::ConfigResponse;
     }
     Limits {
         voter Root actions.limits: limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;

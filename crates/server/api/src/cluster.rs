@@ -111,6 +111,19 @@ impl Cluster {
             return Ok(None);
         }
         let changed = handle.change_registry(|registry, members| {
+            if registry.replaced.contains(&id.0) && !members.current.contains_key(&id) {
+                let url = registry.replaced_urls.get(&id.0);
+                let is_at_url = members
+                    .current
+                    .values()
+                    .any(|it| url.is_some_and(|url| it.peer_urls.contains(url)));
+                let machines = &registry.machines;
+                if is_at_url || !machines.is_empty() && machines.iter().all(|it| it.member != id.0)
+                {
+                    // It has returned with another ID, so this one is not found.
+                    return Ok(None);
+                }
+            }
             registry.replaced.retain(|replaced| *replaced != id.0);
             for machine in registry.machines.iter_mut().filter(|it| it.hash.starts_with(&digits)) {
                 if members.current.contains_key(&NodeId(machine.member)) {

@@ -147,6 +147,34 @@ impl Shared {
         Ok(identity)
     }
 
+    /// Like [`require_root`](Self::require_root). The keys of a CA outlast a time without
+    /// authentication, so a cluster that has them goes by the client certificate during that time.
+    pub(crate) async fn require_verified_root(&self, caller: &Caller) -> Result<(), Status> {
+        if !self.has_own_ca || self.acts_as_root {
+            return self.require_root(caller).await;
+        }
+        let (identity, auth) =
+            (self.identify(caller).await?, Arc::clone(&self.handle.published().auth));
+        if auth.is_enabled() {
+            return auth
+                .check_root(identity.user())
+                .map_err(|refusal| error::of_refusal(refusal.into()));
+        }
+        let is_root = |user: &str| {
+            user == auth::ROOT
+                || auth
+                    .roles_of(user, user)
+                    .is_ok_and(|roles| roles.iter().any(|it| it == auth::ROOT))
+        };
+        let why = "etcdd: permission denied: this needs the certificate of a user with the role \
+                   root, even while authentication is disabled";
+        caller
+            .certified_user()
+            .is_some_and(is_root)
+            .then_some(())
+            .ok_or_else(|| Status::permission_denied(why))
+    }
+
     /// Refuses a caller that is not an administrator.
     pub(crate) async fn require_root(&self, caller: &Caller) -> Result<(), Status> {
         let identity = self.identify(caller).await?;

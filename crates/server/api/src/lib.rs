@@ -61,6 +61,7 @@ mod policy;
 mod queues;
 mod raft_status;
 mod repair;
+mod secrets;
 mod shared;
 mod slow;
 mod snapshot;

@@ -69,7 +69,13 @@ impl Maintenance {
             storage_version: published
                 .cluster_version
                 .map_or_else(String::new, |version| version.to_string()),
-            db_size_quota: self.shared.options.quota.bytes_max.map_or(0, bytes),
+            db_size_quota: self
+                .shared
+                .options
+                .quota
+                .or_shared(published.registry())
+                .bytes_max
+                .map_or(0, bytes),
             downgrade_info: Some(DowngradeInfo {
                 enabled: published.downgrade.is_some(),
                 target_version: published.downgrade.map(|to| to.to_string()).unwrap_or_default(),

@@ -31,6 +31,7 @@ use crate::metrics_page::{Pages, ProgramInfo, metrics_text};
 use crate::migrate::Migrate;
 use crate::raft_status::raft_status;
 use crate::repair::Repair;
+use crate::secrets::SecretFilter;
 use crate::shared::{Options, Shared};
 use crate::snapshot::{DOWNLOADS_MAX, Snapshots};
 use crate::upgrade::Upgrade;
@@ -142,6 +143,14 @@ impl Api {
         self
     }
 
+    /// The same API for a cluster with its own CA. Its secrets and its users stay protected while
+    /// authentication is disabled.
+    #[must_use]
+    pub fn with_own_ca(mut self) -> Self {
+        self.pages.shared.has_own_ca = true;
+        self
+    }
+
     /// The services for the member's own work. Each call is made as the user `root`.
     #[must_use]
     pub fn services_as_root(&self) -> Services {
@@ -218,6 +227,10 @@ impl Api {
             added: self.added.clone(),
             maintenance: Maintenance { shared: shared() },
             repair: Repair { shared: shared() },
+            secrets: SecretFilter {
+                shared: shared(),
+                autopilot: Arc::clone(&self.added.autopilot),
+            },
             snapshots: Snapshots { shared: shared(), downloads: Arc::clone(&self.downloads) },
             upgrade: Upgrade { shared: shared() },
             users: Users { shared: shared() },

@@ -67,6 +67,8 @@ pub(crate) struct Shared {
     pub(crate) learner_serves: bool,
     /// Whether all calls are those of the member itself.
     pub(crate) acts_as_root: bool,
+    /// Whether the cluster is from `etcdd init`.
+    pub(crate) has_own_ca: bool,
     pub(crate) ends: Ends,
     pub(crate) diversion: Arc<Diversion>,
     /// The task that sets the fitness in `diversion`, if clients are diverted.
@@ -101,6 +103,7 @@ impl Shared {
             options,
             learner_serves: false,
             acts_as_root: false,
+            has_own_ca: false,
             logins: Arc::new(logins),
             diversion: Arc::default(),
             probing: None,
@@ -177,8 +180,11 @@ impl Shared {
         let cost = state::cost(&command);
         // Commands that are not applied yet are not counted here. The state machine checks the
         // quota exactly.
-        let (size, forbidden) = self.handle.peek(|state| (state.size(), state.forbids(&command)));
-        if forbidden.is_none() && self.options.quota.allows(size, cost) {
+        let (fits, forbidden) = self.handle.peek(|state| {
+            let quota = self.options.quota.or_shared(state.registry());
+            (quota.allows(state.size(), cost), state.forbids(&command))
+        });
+        if forbidden.is_none() && fits {
             // An `async` block would have room for the proposal's future twice.
             return Either::Left(self.handle.execute(command).map(move |verdict| match verdict {
                 Ok(Verdict::OverQuota(quota)) => Err(self.tenants.refuse_write(&quota)),

@@ -54,7 +54,6 @@ macro_rules! commands {
 
 commands! {
     auth_disable(AuthDisableRequest) -> AuthDisableResponse, auth_disable;
-    user_delete(AuthUserDeleteRequest) -> AuthUserDeleteResponse, auth_user_delete;
     user_grant_role(AuthUserGrantRoleRequest) -> AuthUserGrantRoleResponse, auth_user_grant_role;
     user_revoke_role(AuthUserRevokeRoleRequest) -> AuthUserRevokeRoleResponse,
         auth_user_revoke_role;
@@ -135,6 +134,18 @@ impl Users {
         let auth_user_add = Some(request);
         self.manage(caller, Command { auth_user_add, ..Command::default() }).await?;
         Ok(AuthUserAddResponse { header: Some(self.shared.header()) })
+    }
+
+    pub(crate) async fn user_delete(
+        &self,
+        caller: &Caller,
+        request: AuthUserDeleteRequest,
+    ) -> Result<AuthUserDeleteResponse, Status> {
+        let name = request.name.clone();
+        self.manage(caller, Command { auth_user_delete: Some(request), ..Command::default() })
+            .await?;
+        self.shared.handle.revoke_unlisted(&name).await.map_err(error::of_host)?;
+        Ok(AuthUserDeleteResponse { header: Some(self.shared.header()) })
     }
 
     pub(crate) async fn user_change_password(
@@ -239,6 +250,10 @@ impl Users {
 
     /// Proposes a command about users or roles. The state machine checks the caller's permission.
     async fn manage(&self, caller: &Caller, command: Command) -> Result<(), Status> {
+        // Otherwise any client could make itself root while authentication is disabled.
+        if self.shared.has_own_ca && !self.shared.handle.published().auth.is_enabled() {
+            self.shared.require_verified_root(caller).await?;
+        }
         let header = self.shared.identify(caller).await?.header();
         match self.shared.propose_for(caller, Command { header, ..command }).await? {
             Verdict::Done => Ok(()),

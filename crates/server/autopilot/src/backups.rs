@@ -3,12 +3,14 @@
 //! The functions of the crate `backup` block on files, and a target can hang. So they run on
 //! threads of their own, and no request and no stop waits for them.
 
+mod current;
 mod mounts;
 mod restore;
 mod schedule;
 mod target;
 mod target_state;
 
+pub use current::CurrentSchedule;
+pub(crate) use current::check_new_target;
 pub use restore::{check_flags, has_any, is_repeated, must_restore, restore, restore_point};
-pub use schedule::Schedule;
 pub use target::{open, open_to_restore};

@@ -1,10 +1,7 @@
-//! The service `etcdd.autopilot.v1.Autopilot`. The member's API has checked the permission.
+//! The services of `etcdd.autopilot.v1`. The member's API has checked the permission.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use pki::{Purpose, Subject};
-use prost::Message;
 use proto::{autopilotpb as pb, message};
 use services::{Autopilot, Caller, async_trait};
 use state::Level;
@@ -14,14 +11,8 @@ use units::NodeId;
 use upkeep::question::{Answer, Question};
 
 use crate::exchange::json;
-use crate::pilot::{Heritage, Pilot, VOTERS_MAX, from_now};
-use crate::{drain, events};
-
-/// The longest common name that X.509 allows.
-const USER_BYTES_MAX: usize = 64;
-
-/// Operators may fill the registry up to here. The rest remains for revocations and new members.
-const FILLED_BYTES_MAX: usize = pb::Registry::BYTES_MAX * 3 / 4;
+use crate::pilot::{Heritage, Pilot, VOTERS_MAX, check_room, from_now, life};
+use crate::{drain, events, rotation, settings, users};
 
 #[async_trait]
 impl Autopilot for Pilot {
@@ -107,16 +98,18 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::TokenCreateRequest,
     ) -> Result<pb::TokenCreateResponse, Status> {
-        let authority = self.machine_dir()?.fingerprint().map_err(Status::internal)?;
+        self.machine_dir()?;
         let (secret, expires) = (pki::new_secret(), from_now(life(request.life_seconds)?));
         let stored = message!(pb::Token { hash: pki::hash(&secret), expires: expires });
-        let peers = self.change(|registry, members| {
+        let created = self.change(|registry, members| {
+            let authority = self.ca_state()?.fingerprint().map_err(Status::internal)?;
             registry.tokens.push(stored.clone());
             check_room(registry)?;
             let voters = members.current.values().filter(|member| !member.is_learner);
-            Ok(voters.filter_map(|voter| voter.peer_urls.first()?.parse().ok()).collect())
+            let peers = voters.filter_map(|voter| voter.peer_urls.first()?.parse().ok()).collect();
+            Ok(pki::Token { secret: secret.clone(), authority, peers })
         });
-        let token = pki::Token { secret, authority, peers: peers.await? };
+        let token = created.await?;
         info!("token-id" = stored.id(), "created a token");
         Ok(message!(pb::TokenCreateResponse { token: token.reveal() }))
     }
@@ -138,33 +131,7 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::CertIssueRequest,
     ) -> Result<pb::CertIssueResponse, Status> {
-        let (name, life) = (&request.user, life(request.life_seconds)?);
-        if !(1..=USER_BYTES_MAX).contains(&name.len()) {
-            return Err(Status::invalid_argument(format!(
-                "a user needs 1 to {USER_BYTES_MAX} bytes"
-            )));
-        }
-        let (authority, serial) =
-            (self.authorities()?.clients, &pki::serial_of(&pki::new_secret()));
-        let subject = Subject { name, hosts: &[], purpose: Purpose::Client, serial, life };
-        let signed =
-            authority.sign(subject, &request.public_key).map_err(Status::invalid_argument)?;
-        let listed = message!(pb::Certificate {
-            serial: serial.clone(),
-            user: name.clone(),
-            expires: from_now(life)
-        });
-        let stored = self.change(|registry, _| {
-            registry.certificates.push(listed.clone());
-            check_room(registry)
-        });
-        stored.await?;
-        info!("user-name" = name, "serial" = serial, "issued a certificate");
-        Ok(message!(pb::CertIssueResponse {
-            certificate: Some(listed),
-            certificate_pem: signed,
-            authority_pem: authority.certificate
-        }))
+        users::issue(self, request).await
     }
 
     async fn cert_revoke(
@@ -172,15 +139,47 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::RevokeRequest,
     ) -> Result<pb::RevokeResponse, Status> {
-        let serial = request.name.replace(':', "").to_ascii_lowercase();
-        let revoked = self.change(|registry, _| {
-            let all = registry.certificates.iter_mut();
-            let mut named: Vec<_> =
-                all.filter(|it| it.serial == serial || it.user == request.name).collect();
-            named.iter_mut().for_each(|certificate| certificate.is_revoked = true);
-            revoked(named.len(), "no certificate has this user or number; see `etcdctl cert list`")
-        });
-        revoked.await.inspect(|_| info!("name" = request.name, "revoked certificates"))
+        let count = users::revoke(self, &request.name).await?;
+        let if_none = match self.handle.can_revoke_unlisted() {
+            true => {
+                "no certificate has this user in `etcdctl cert list`; unlisted ones are revoked"
+            }
+            false => "no certificate has this user or number; see `etcdctl cert list`",
+        };
+        revoked(count, if_none).inspect(|_| info!("name" = request.name, "revoked certificates"))
+    }
+
+    async fn ca_status(
+        &self,
+        _: &Caller,
+        _: pb::CaStatusRequest,
+    ) -> Result<pb::CaStatusResponse, Status> {
+        rotation::status(self).await
+    }
+
+    async fn ca_rotate(
+        &self,
+        _: &Caller,
+        request: pb::CaRotateRequest,
+    ) -> Result<pb::CaStatusResponse, Status> {
+        rotation::rotate(self, &request).await
+    }
+
+    async fn config_get(
+        &self,
+        _: &Caller,
+        _: pb::ConfigGetRequest,
+    ) -> Result<pb::ConfigResponse, Status> {
+        Ok(settings::get(self).await)
+    }
+
+    async fn config_set(
+        &self,
+        _: &Caller,
+        request: pb::ConfigSetRequest,
+    ) -> Result<pb::ConfigResponse, Status> {
+        settings::set(self, &request).await?;
+        Ok(settings::get(self).await)
     }
 
     async fn backup_facts(
@@ -204,7 +203,7 @@ impl Autopilot for Pilot {
                 warn!("saving a backup without the authorities, whose keys this voter lacks");
                 String::new()
             }
-            true => json(&Heritage { authorities: self.authorities()?, peers: self.peer_urls() }),
+            true => json(&heritage(self)?),
             false => String::new(),
         };
         let (state, own) = (self.handle.published(), self.handle.identity().node.0);
@@ -228,20 +227,25 @@ impl Autopilot for Pilot {
     }
 }
 
+fn heritage(pilot: &Pilot) -> Result<Heritage, Status> {
+    let (keyring, (registry, _)) = (pilot.keyring()?, pilot.cluster());
+    let machines = registry.machines.iter().filter(|it| it.is_revoked).map(|it| &it.hash);
+    let users = registry.certificates.iter().filter(|it| it.is_revoked);
+    Ok(Heritage {
+        authorities: keyring.signers(keyring.state.for_machines()).map_err(Status::internal)?,
+        revoked_machines: machines.cloned().collect(),
+        revoked_certificates: users
+            .map(|it| (it.serial.clone(), (it.user.clone(), it.expires)))
+            .collect(),
+        revoked_users: registry.revoked_users.clone(),
+        keyring: Some(keyring),
+        configuration: Some((registry.flags.clone(), registry.settings.clone())),
+        peers: pilot.peer_urls(),
+    })
+}
+
 fn has_autopilot(answer: &Answer) -> bool {
     matches!(answer, Answer::Candidacy(candidacy) if candidacy.has_autopilot)
-}
-
-fn life(seconds: i64) -> Result<Duration, Status> {
-    let life = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs);
-    life.ok_or_else(|| Status::invalid_argument("the life must be at least a second"))
-}
-
-fn check_room(registry: &pb::Registry) -> Result<(), Status> {
-    let why = "the registry has too many certificates, tokens or names";
-    (registry.encoded_len() <= FILLED_BYTES_MAX)
-        .then_some(())
-        .ok_or_else(|| Status::failed_precondition(why))
 }
 
 fn revoked(count: usize, if_none: &str) -> Result<pb::RevokeResponse, Status> {

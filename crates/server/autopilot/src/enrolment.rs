@@ -6,30 +6,32 @@
 //! 2. It connects again, and verifies the server by that authority. It sends its credential and new
 //!    public keys, and at the first time the token's secret.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::routing::{get, put};
 use futures_util::future::join_all;
-use pki::{Authority, Credential, Issued, MachineDir, MachineKeys, PublicKeys};
-use proto::autopilotpb::{Machine, Registry};
+use pki::{
+    CertificateProfile, ClusterCache, Credential, Issued, MachineDir, MachineKeys, PublicKeys,
+    Variables,
+};
 use recovery::Timeline;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use state::Members;
 use tonic::{Code, Status};
 use tracing::{info, warn};
-use units::NodeId;
 use urls::Url;
 
 pub use crate::exchange::GUEST_PROTOCOL;
 use crate::exchange::{GREETING_PATH, answer, guest, guest_connector, json, request};
 use crate::lineage::{Greeting, Lineage, recorded_timeline};
-use crate::pilot::{Pilot, from_now};
+use crate::pilot::Pilot;
+use crate::{machines, settings};
 
+const ADDRESS_PATH: &str = "/address";
 const CERTIFICATES_PATH: &str = "/certificates";
 
 /// Why a machine gets no certificates.
@@ -46,11 +48,45 @@ pub enum EnrolmentError {
     Unavailable(String),
 }
 
+/// What a machine asks for, besides certificates for its name and address.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ApplyOptions {
+    /// The secret of a token, for a machine that the cluster may not know.
+    pub token_secret: Option<String>,
+    /// The SANs of its server certificate.
+    pub sans: BTreeSet<String>,
+    /// Whether a stopped machine with the same name is removed.
+    pub replaces: bool,
+}
+
+/// What a machine learns about its cluster.
 #[derive(Deserialize, Serialize)]
-struct Application {
+pub struct ClusterFacts {
+    /// The peer URLs of all machines.
+    pub peers: Vec<String>,
+    /// The flags that machines inherit.
+    pub flags: Variables,
+    /// The wanted number of voters; 0 from release 0.1.3.
+    #[serde(default)]
+    pub voters: u32,
+    used_target: Option<String>,
+    cache: Option<ClusterCache>,
+}
+
+/// The requests of a machine that changes its address.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveStep {
+    /// Asks whether the move can work, before the member is stopped.
+    Check,
+    /// Makes it.
+    Commit,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Applicant {
     credential: Credential,
-    token_secret: Option<String>,
-    keys: PublicKeys,
     /// The cluster whose data the machine has.
     cluster: Option<String>,
     #[serde(default)]
@@ -58,11 +94,25 @@ struct Application {
 }
 
 #[derive(Deserialize, Serialize)]
+struct Application {
+    #[serde(flatten)]
+    applicant: Applicant,
+    #[serde(flatten)]
+    options: ApplyOptions,
+    keys: PublicKeys,
+}
+
+#[derive(Deserialize, Serialize)]
 struct Grant {
     issued: Issued,
-    peers: Vec<String>,
-    flags: BTreeMap<String, String>,
-    used_target: Option<String>,
+    #[serde(flatten)]
+    facts: ClusterFacts,
+}
+
+impl From<Status> for EnrolmentError {
+    fn from(status: Status) -> Self {
+        Self::Unavailable(status.message().to_owned())
+    }
 }
 
 impl From<pki::Error> for EnrolmentError {
@@ -71,12 +121,16 @@ impl From<pki::Error> for EnrolmentError {
     }
 }
 
-/// The first step. Returns a member with this authority, if possible one with a quorum.
+/// The first step. Returns a member that claims to have or have had one of these peer CAs, if
+/// possible one with a quorum. Only a [pinned](Greeting::is_pinned_by) CA may be trusted.
 ///
 /// # Errors
 ///
 /// When no server has this authority.
-pub async fn greet(peers: &[Url], fingerprint: &str) -> Result<(Url, Greeting), EnrolmentError> {
+pub async fn greet(
+    peers: &[Url],
+    fingerprints: &[String],
+) -> Result<(Url, Greeting), EnrolmentError> {
     let connector = &guest_connector(None);
     let ask =
         |url| async move { guest(connector, url).send::<Greeting>(GREETING_PATH, None).await };
@@ -84,7 +138,9 @@ pub async fn greet(peers: &[Url], fingerprint: &str) -> Result<(Url, Greeting), 
     for (url, answer) in peers.iter().zip(join_all(peers.iter().map(ask)).await) {
         match answer {
             Ok(Ok(it))
-                if Authority::fingerprint(&it.authority).is_ok_and(|it| it == fingerprint) =>
+                if fingerprints
+                    .iter()
+                    .any(|own| it.is_pinned_by(own) || it.fingerprints.contains(own)) =>
             {
                 found.push((url.clone(), it));
             }
@@ -110,7 +166,7 @@ pub async fn greet(peers: &[Url], fingerprint: &str) -> Result<(Url, Greeting), 
 }
 
 /// The second step. The directory must have the credential and the peers' authority. Stores the
-/// certificates, and returns the flags that all machines share.
+/// certificates.
 ///
 /// # Errors
 ///
@@ -119,26 +175,100 @@ pub async fn apply(
     directory: &MachineDir,
     data_dir: &Path,
     peers: &[Url],
-    token_secret: Option<&str>,
-) -> Result<BTreeMap<String, String>, EnrolmentError> {
-    let (keys, credential) = (MachineKeys::generate()?, directory.credential()?);
-    let token_secret = token_secret.map(str::to_owned);
-    let cluster = Lineage::read(data_dir).map(|it| it.cluster);
-    let timeline = recorded_timeline(data_dir).map_err(EnrolmentError::Unavailable)?;
-    let body =
-        json(&Application { credential, token_secret, keys: keys.public(), cluster, timeline });
+    options: ApplyOptions,
+) -> Result<ClusterFacts, EnrolmentError> {
+    let (keys, applicant) =
+        (MachineKeys::generate()?, Applicant::new(directory.credential()?, data_dir)?);
+    let body = json(&Application { applicant, options, keys: keys.public() });
+    let Grant { issued, facts } = send(directory, peers, CERTIFICATES_PATH, body).await?;
+    if facts.used_target.is_some() {
+        directory.set(MachineDir::USED_TARGET, facts.used_target.as_deref())?;
+    }
+    facts.cache.iter().try_for_each(|cache| directory.set_cache(cache))?;
+    directory.set_peers(&facts.peers)?;
+    directory.install(&keys, &issued)?;
+    Ok(facts)
+}
+
+/// Tells the cluster of the new address in this credential.
+///
+/// # Errors
+///
+/// When none of the peers accepts it.
+pub async fn request_move(
+    directory: &MachineDir,
+    data_dir: &Path,
+    peers: &[Url],
+    moved: &Credential,
+    step: MoveStep,
+) -> Result<(), EnrolmentError> {
+    let body = json(&(Applicant::new(moved.clone(), data_dir)?, step));
+    send(directory, peers, ADDRESS_PATH, body).await
+}
+
+/// The pages for guests.
+pub fn pages(pilot: &Pilot) -> Router {
+    let greet = async |State(pilot): State<Pilot>| answer(greeting(&pilot).await);
+    let issue = async |State(pilot): State<Pilot>, body: Body| answer(grant(&pilot, body).await);
+    let pages = Router::new().route(GREETING_PATH, get(greet)).route(CERTIFICATES_PATH, put(issue));
+    let relocate =
+        async |State(pilot): State<Pilot>, body: Body| answer(move_machine(&pilot, body).await);
+    pages.route(ADDRESS_PATH, put(relocate)).with_state(pilot.clone())
+}
+
+/// The page for the guests of a member that does not run yet.
+pub fn starting_page() -> Router {
+    Router::new()
+        .fallback(async || answer(Err::<(), _>(Status::unavailable("it does not run yet"))))
+}
+
+/// What a machine keeps of the registry.
+pub(crate) fn cache_of(pilot: &Pilot) -> ClusterCache {
+    ClusterCache {
+        settings: pilot.cluster().0.settings.clone(),
+        has_unique_serials: pilot.is_upgraded(),
+    }
+}
+
+impl Applicant {
+    fn new(credential: Credential, data_dir: &Path) -> Result<Self, EnrolmentError> {
+        let timeline = recorded_timeline(data_dir).map_err(EnrolmentError::Unavailable)?;
+        Ok(Self { credential, cluster: Lineage::read(data_dir).map(|it| it.cluster), timeline })
+    }
+
+    /// Checks that this member can decide about the machine.
+    async fn check_responsible(&self, pilot: &Pilot) -> Result<(), Status> {
+        let state = pilot.complete_keyring()?.state;
+        if !pilot.has_quorum().await {
+            return Err(Status::unavailable("this member reaches no quorum"));
+        }
+        // Otherwise a restored or forced cluster would take the keys from the former voters.
+        if self.cluster.as_ref().is_some_and(|id| *id != Lineage::of(pilot).cluster)
+            || self.timeline.compare(&pilot.timeline_report().timeline).differs()
+        {
+            return Err(Status::unavailable(
+                "it runs another cluster than that of this machine's data",
+            ));
+        }
+        if state.excludes(&pki::hash(&self.credential.secret)) {
+            return Err(Status::permission_denied("its credential is revoked"));
+        }
+        Ok(())
+    }
+}
+
+/// Tries the peers in turn, until one decides.
+async fn send<T: DeserializeOwned>(
+    directory: &MachineDir,
+    peers: &[Url],
+    path: &str,
+    body: String,
+) -> Result<T, EnrolmentError> {
     let connector = guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
     let mut failures = Vec::new();
     for url in peers.iter().filter(|url| url.is_secure()) {
-        let why = match guest(&connector, url).send(CERTIFICATES_PATH, Some(body.clone())).await {
-            Ok(Ok(Grant { issued, peers, flags, used_target })) => {
-                if used_target.is_some() {
-                    directory.set(MachineDir::USED_TARGET, used_target.as_deref())?;
-                }
-                directory.set_peers(&peers)?;
-                directory.install(&keys, &issued)?;
-                return Ok(flags);
-            }
+        let why = match guest(&connector, url).send(path, Some(body.clone())).await {
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => match status.code() {
                 Code::PermissionDenied => {
                     // Only a machine with the keys gives this answer, so these are not the last.
@@ -148,6 +278,9 @@ pub async fn apply(
                 Code::Unauthenticated | Code::AlreadyExists | Code::InvalidArgument => {
                     return Err(EnrolmentError::Refused(status.message().to_owned()));
                 }
+                Code::Unimplemented => {
+                    format!("{}; does it run an older release?", status.message())
+                }
                 _ => status.message().to_owned(),
             },
             Err(why) => why,
@@ -156,125 +289,81 @@ pub async fn apply(
     }
     if failures.is_empty() {
         failures.push("no other machine is known".into());
+    } else if failures.iter().any(|why| why.contains("unknown authority")) {
+        failures.push(
+            "if this machine has missed a CA rotation, run `etcdd join` with a new token".into(),
+        );
     }
     Err(EnrolmentError::Unavailable(failures.join("; ")))
 }
 
-/// The pages for guests.
-pub fn pages(pilot: &Pilot) -> Router {
-    let greet = async |State(pilot): State<Pilot>| answer(greeting(&pilot).await);
-    let issue = async |State(pilot): State<Pilot>, body: Body| answer(grant(&pilot, body).await);
-    let pages = Router::new().route(GREETING_PATH, get(greet)).route(CERTIFICATES_PATH, put(issue));
-    pages.with_state(pilot.clone())
-}
-
-/// The page for the guests of a member that does not run yet.
-pub fn starting_page() -> Router {
-    Router::new()
-        .fallback(async || answer(Err::<(), _>(Status::unavailable("it does not run yet"))))
-}
-
-/// Lists a machine, unless it is listed. It succeeds any other one with its URL.
-pub fn register(registry: &mut Registry, credential: &Credential) {
-    let hash = pki::hash(&credential.secret);
-    if registry.machines.iter().any(|machine| machine.hash == hash) {
-        return;
-    }
-    let (name, peer_url) = (credential.name.clone(), credential.peer_url.clone());
-    for former in &mut registry.machines {
-        former.is_revoked |= former.peer_url == peer_url;
-    }
-    registry.machines.push(proto::message!(Machine { hash: hash, name: name, peer_url: peer_url }));
-}
-
-/// The removal of a member by an operator ends its credential at once.
-pub(crate) fn is_valid(machine: &Machine, registry: &Registry, members: &Members) -> bool {
-    let is_removed = members.removed.contains(&NodeId(machine.member));
-    !machine.is_revoked && (!is_removed || registry.replaced.contains(&machine.member))
-}
-
 async fn greeting(pilot: &Pilot) -> Result<Greeting, Status> {
-    let authority = pki::read(&pilot.machine_dir()?.file(MachineDir::PEER_AUTHORITY));
-    Ok(Greeting {
-        authority: authority.map_err(Status::internal)?,
-        has_quorum: pilot.has_quorum().await,
-        lineage: Lineage::of(pilot),
-    })
+    let (has_quorum, state) = (pilot.has_quorum().await, pilot.ca_state()?);
+    let (authority, fingerprints) = (state.for_machines()[1].clone(), state.fingerprints());
+    Ok(Greeting { authority, fingerprints, has_quorum, lineage: Lineage::of(pilot) })
+}
+
+async fn move_machine(pilot: &Pilot, body: Body) -> Result<(), Status> {
+    let (applicant, step): (Applicant, MoveStep) = request(body).await?;
+    let credential = &applicant.credential;
+    applicant.check_responsible(pilot).await?;
+    let is_running = machines::check_move(pilot, credential).await?;
+    pilot
+        .keyring()?
+        .check(credential, &profile(pilot, BTreeSet::new()))
+        .map_err(Status::invalid_argument)?;
+    match step {
+        MoveStep::Check => Ok(()),
+        // The request may come from a copy of the machine.
+        MoveStep::Commit if is_running => {
+            Err(Status::already_exists("this machine's member still runs; stop it first"))
+        }
+        MoveStep::Commit => machines::set_address(pilot, credential).await,
+    }
 }
 
 async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
-    let application: Application = request(body).await?;
-    let (Application { credential, keys, .. }, authorities) = (&application, pilot.authorities()?);
-    if !pilot.has_quorum().await {
-        return Err(Status::unavailable("this member reaches no quorum"));
+    let Application { applicant, options, keys } = request(body).await?;
+    let (credential, token_secret) = (&applicant.credential, options.token_secret.as_deref());
+    applicant.check_responsible(pilot).await?;
+    let profile = profile(pilot, options.sans.clone());
+    if options.replaces {
+        machines::replace(pilot, credential, token_secret).await?;
     }
-    // Otherwise a restored or forced cluster would take the keys from the voters of the former one.
-    if application.cluster.as_ref().is_some_and(|id| *id != Lineage::of(pilot).cluster)
-        || application.timeline.compare(&pilot.timeline_report().timeline).differs()
-    {
-        return Err(Status::unavailable(
-            "it runs another cluster than that of this machine's data",
-        ));
-    }
-    let life = pilot.config.cluster.autopilot.certificate_life;
     let granted = pilot.change(|registry, members| {
-        check(pilot, &application, registry, members)?;
-        let issued = authorities.issue(credential, keys, life).map_err(Status::invalid_argument)?;
-        register(registry, credential);
+        machines::check(pilot, credential, token_secret, registry, members)?;
+        let issued = pilot
+            .complete_keyring()?
+            .issue(credential, &keys, &profile)
+            .map_err(Status::invalid_argument)?;
+        machines::register(registry, credential);
         let hash = pki::hash(&credential.secret);
         let own = registry.machines.iter().find(|it| it.hash == hash).map(|it| it.member);
         // `member update` changes the URL, and a restore changes the ID.
         let mut voters = members.current.values().filter(|member| !member.is_learner);
         let is_voter =
             voters.any(|it| Some(it.id) == own || it.peer_urls.contains(&credential.peer_url));
-        Ok((if is_voter { issued } else { issued.without_keys() }, registry.flags.clone()))
+        Ok(if is_voter { issued } else { issued.without_keys() })
     });
-    let (issued, flags) = granted.await.inspect_err(|status| {
+    let issued = granted.await.inspect_err(|status| {
         warn!("name" = credential.name, "error" = status.message(), "refused a machine");
     })?;
     info!("name" = credential.name, "signed the certificates of a machine");
-    let used_target = pki::read(&pilot.machine_dir()?.file(MachineDir::USED_TARGET)).ok();
-    Ok(Grant { issued, peers: pilot.peer_urls(), flags, used_target })
-}
-
-fn check(
-    pilot: &Pilot,
-    application: &Application,
-    registry: &Registry,
-    members: &Members,
-) -> Result<(), Status> {
-    let Credential { secret, name, peer_url } = &application.credential;
-    let hash = pki::hash(secret);
-    match registry.machines.iter().find(|machine| machine.hash == hash) {
-        Some(known) if !is_valid(known, registry, members) => {
-            return Err(Status::permission_denied("its credential is revoked"));
-        }
-        Some(known) if known.peer_url == *peer_url => return Ok(()),
-        Some(_) => return Err(Status::invalid_argument("the credential is for another address")),
-        None => check_token(application.token_secret.as_deref(), registry)?,
+    if token_secret.is_some() {
+        settings::record_flags(pilot).await?;
     }
-    // A machine that has lost all its files returns at the same address, with a token.
-    let own = pilot.handle.identity().node;
-    for (id, member) in &members.current {
-        let is_taken = match member.peer_urls.contains(peer_url) {
-            true => *id == own || pilot.handle.connected(*id).is_some(),
-            false => member.name == *name,
-        };
-        if is_taken {
-            let why = format!("member {id} has the name {name:?} or the URL {peer_url}");
-            return Err(Status::already_exists(format!("{why}; set --name, --address or --port")));
-        }
-    }
-    Ok(())
-}
-
-fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> {
-    let hash = secret.map(pki::hash);
-    let why = match registry.tokens.iter().find(|token| Some(&token.hash) == hash.as_ref()) {
-        Some(token) if token.expires > from_now(Duration::ZERO) => return Ok(()),
-        Some(_) => "the token has expired",
-        None if secret.is_none() => "the cluster does not know this machine: it must join again",
-        None => "the token is wrong, was revoked, or has long expired",
+    let (registry, _) = pilot.cluster();
+    let facts = ClusterFacts {
+        peers: pilot.peer_urls(),
+        flags: registry.flags.clone(),
+        voters: registry.voters,
+        used_target: pki::read(&pilot.machine_dir()?.file(MachineDir::USED_TARGET)).ok(),
+        cache: Some(cache_of(pilot)),
     };
-    Err(Status::unauthenticated(format!("{why}; `etcdctl token create` prints a new token")))
+    Ok(Grant { issued, facts })
+}
+
+fn profile(pilot: &Pilot, sans: BTreeSet<String>) -> CertificateProfile {
+    let life = pilot.config.cluster.autopilot.certificate_life;
+    CertificateProfile { life, sans, has_unique_serials: pilot.is_upgraded() }
 }

@@ -29,8 +29,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The longest answer. It has room for thousands of members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// The longest request. Strangers can send them, and they contain only public keys and a timeline.
-const REQUEST_BYTES_MAX: usize = 6 << 10;
+/// The longest request. Strangers can send them, and they contain only public keys, SANs and a
+/// timeline.
+const REQUEST_BYTES_MAX: usize = 10 << 10;
 
 /// How long the body of a request may take. It fits into a few packets.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,10 +8,14 @@
 //! | [`presence`] | asks and shows what machines hold, and adds them as learners |
 //! | [`enrolment`] | gives certificates to machines with a token or a credential |
 //! | [`certificates`] | renews a machine's certificates, and applies revocations |
+//! | [`machines`] | decides which machines belong to the cluster, and at which addresses |
+//! | `rotation`, `users`, `expiry` | rotate the CAs, issue user certificates, and report expiries |
+//! | [`settings`] | checks, stores and applies the shared settings |
+//! | `survey` | asks all members for their settings and certificates |
 //! | [`lineage`] | keeps a cluster apart from one that was restored from it |
 //! | [`conflicts`] | shows the member's timeline, and the others that it has found |
 //! | `backups` | saves backups while the member leads, and restores one |
-//! | `calls`, `drain`, `events` | the service `etcdd.autopilot.v1` |
+//! | `calls`, `drain`, `events` | the services of `etcdd.autopilot.v1` |
 //!
 //! # Invariants
 //!
@@ -32,9 +36,15 @@ mod drain;
 pub mod enrolment;
 mod events;
 mod exchange;
+mod expiry;
 pub mod lineage;
+pub mod machines;
 mod pilot;
 pub mod presence;
+mod rotation;
+pub mod settings;
+mod survey;
+mod users;
 
 pub use drain::end_own_drain;
-pub use pilot::{Heritage, Pilot, VOTERS_MAX};
+pub use pilot::{Heritage, Listeners, Pilot, VOTERS_MAX, profile};

@@ -30,6 +30,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 pub struct Greeting {
     /// The certificate of the peers' authority.
     pub authority: String,
+    /// The fingerprints of all peer CAs that its cluster has or had.
+    #[serde(default)]
+    pub fingerprints: Vec<String>,
     /// Whether its cluster works.
     pub has_quorum: bool,
     pub(crate) lineage: Lineage,
@@ -92,6 +95,14 @@ pub fn has_served(data: &Path) -> bool {
 /// The timeline of the data in this directory.
 pub(crate) fn recorded_timeline(data: &Path) -> Result<Timeline, String> {
     Ok(RecoveryFiles::at(data).timeline().map_err(|error| error.to_string())?.timeline)
+}
+
+impl Greeting {
+    /// Whether the certificate in this greeting has this fingerprint.
+    #[must_use]
+    pub fn is_pinned_by(&self, fingerprint: &str) -> bool {
+        pki::Authority::fingerprint(&self.authority).is_ok_and(|it| it == fingerprint)
+    }
 }
 
 impl Lineage {

@@ -9,14 +9,17 @@ use datadir::RecoveryFiles;
 use futures_util::future::join_all;
 use host::Handle;
 use parking_lot::Mutex;
-use pki::{Authorities, MachineDir};
-use proto::autopilotpb::Registry;
+use pki::{Authorities, CaState, CertificateProfile, Credential, Keyring, MachineDir, Variables};
+use prost::Message;
+use proto::autopilotpb::{Certificate, Machine, Registry};
 use recovery::fencing::TimelineReport;
 use recovery::retention::{VersionTimer, keeps_credential};
 use serde::{Deserialize, Serialize};
-use state::{Members, Refusal};
+use state::{Level, Members, Refusal};
+use tls::Revocations;
 use tokio::time::timeout;
 use tonic::Status;
+use tracing::info;
 use units::NodeId;
 use upkeep::question::{Answer, Question};
 
@@ -24,12 +27,27 @@ use upkeep::question::{Answer, Question};
 /// matters.
 pub const VOTERS_MAX: u32 = 9;
 
+/// Operators may fill the registry up to here. The rest remains for revocations and new members.
+const FILLED_BYTES_MAX: usize = Registry::BYTES_MAX * 3 / 4;
+
 /// A running member, as the autopilot sees it. Cheap to clone.
 #[derive(Clone)]
 pub struct Pilot {
     pub(crate) handle: Handle,
     pub(crate) config: Arc<Config>,
     pub(crate) run: Arc<MemberRun>,
+    pub(crate) listeners: Listeners,
+}
+
+/// The revocations and the connections of a member's TLS listeners.
+#[derive(Clone, Default)]
+pub struct Listeners {
+    /// Of the client URLs.
+    pub clients: Revocations,
+    /// Of the metrics URLs.
+    pub metrics: Revocations,
+    /// Of the peer URLs.
+    pub peers: Revocations,
 }
 
 /// What the pilot knows only until the member stops.
@@ -37,26 +55,77 @@ pub(crate) struct MemberRun {
     pub(crate) id: String,
     pub(crate) began: Instant,
     pub(crate) conflicts: Mutex<Vec<(String, TimelineReport)>>,
+    /// The public keys of the peer certificates that this member has used.
+    pub(crate) peer_keys: Mutex<BTreeSet<String>>,
+    /// The hash of the machine's credential.
+    pub(crate) machine: Option<String>,
     registry_timer: Mutex<VersionTimer>,
 }
 
 /// What an encrypted backup has besides the state.
 #[derive(Deserialize, Serialize)]
 pub struct Heritage {
-    /// The authorities with their keys.
-    pub authorities: Authorities,
+    /// The CAs that sign for machines. A backup of release 0.1.3 has only these.
+    pub(crate) authorities: Authorities,
+    pub(crate) keyring: Option<Keyring>,
+    /// The flags that machines inherit, and the shared settings.
+    pub configuration: Option<(Variables, Variables)>,
+    /// The hashes of the revoked machines.
+    #[serde(default)]
+    pub revoked_machines: BTreeSet<String>,
+    /// The user and the expiry of each revoked serial number.
+    #[serde(default)]
+    pub(crate) revoked_certificates: BTreeMap<String, (String, i64)>,
+    #[serde(default)]
+    pub(crate) revoked_users: BTreeMap<String, i64>,
     /// The peer URLs of the machines.
     pub peers: Vec<String>,
+}
+
+impl Heritage {
+    /// Adds the revocations to the registry of an earlier backup, which may lack their records.
+    pub fn revoke_in(&self, registry: &mut Registry) {
+        registry.revoked_users.extend(self.revoked_users.clone());
+        registry.machines.retain(|it| !self.revoked_machines.contains(&it.hash));
+        for hash in self.revoked_machines.clone() {
+            registry.machines.push(proto::message!(Machine { hash: hash, is_revoked: true }));
+        }
+        for (serial, (user, expires)) in self.revoked_certificates.clone() {
+            match registry.certificates.iter_mut().find(|it| it.serial == serial) {
+                Some(listed) => listed.is_revoked = true,
+                None => registry.certificates.push(proto::message!(Certificate {
+                    serial: serial,
+                    user: user,
+                    expires: expires,
+                    is_revoked: true
+                })),
+            }
+        }
+    }
+
+    /// The CAs with their keys.
+    #[must_use]
+    pub fn keyring(&self) -> Keyring {
+        self.keyring.clone().unwrap_or_else(|| self.authorities.clone().into())
+    }
 }
 
 impl Pilot {
     /// The pilot of this member.
     #[must_use]
     pub fn new(handle: &Handle, config: &Config) -> Self {
-        let (conflicts, registry_timer) = Default::default();
-        let run =
-            MemberRun { id: pki::new_secret(), began: Instant::now(), conflicts, registry_timer };
-        Self { handle: handle.clone(), config: Arc::new(config.clone()), run: Arc::new(run) }
+        let (conflicts, peer_keys, registry_timer, listeners) = Default::default();
+        let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
+        let machine = directory.and_then(|it| Some(pki::hash(it.credential().ok()?.secret)));
+        let (id, began) = (pki::new_secret(), Instant::now());
+        let run = Arc::new(MemberRun { id, began, conflicts, peer_keys, machine, registry_timer });
+        Self { handle: handle.clone(), config: Arc::new(config.clone()), run, listeners }
+    }
+
+    /// The same pilot, which applies revocations to these listeners.
+    #[must_use]
+    pub fn with_listeners(self, listeners: Listeners) -> Self {
+        Self { listeners, ..self }
     }
 
     /// Records that a force with [more steps](config::ClusterConfig::force_has_more_steps) is done.
@@ -154,15 +223,83 @@ impl Pilot {
         path.map(MachineDir).ok_or_else(|| Status::failed_precondition(why))
     }
 
-    pub(crate) fn authorities(&self) -> Result<Authorities, Status> {
+    /// Whether the registry lists this machine. Otherwise its data is from a foreign snapshot.
+    pub(crate) fn is_registered(&self) -> bool {
+        self.cluster().0.machines.iter().any(|it| Some(&it.hash) == self.run.machine.as_ref())
+    }
+
+    /// The member's configuration, overridden by the shared settings.
+    pub(crate) fn effective_config(&self) -> Result<Config, String> {
+        self.config_with(self.cluster().0.settings.clone())
+    }
+
+    pub(crate) fn config_with(&self, mut settings: Variables) -> Result<Config, String> {
+        // A restore drill must not write to the original's target.
+        settings.retain(|name, _| !name.starts_with("backup-") || self.is_registered());
+        self.config.with_live_settings(&settings)
+    }
+
+    /// Whether all members know shared settings and CA rotation.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.handle.peek(|state| state.level >= Level::SHARED_SETTINGS)
+    }
+
+    /// Waits until this member has applied all committed changes.
+    pub(crate) async fn catch_up(&self) -> Result<(), Status> {
+        self.handle.linearize().await.map_err(api::status_of)
+    }
+
+    pub(crate) async fn require_upgrade(&self) -> Result<(), Status> {
+        self.catch_up().await?;
+        let why = "this needs etcdd 0.1.4 on all members, and `etcdctl upgrade finish`";
+        self.is_upgraded().then_some(()).ok_or_else(|| Status::failed_precondition(why))
+    }
+
+    /// The cluster's CAs. This brings the machine's files up to date with the registry.
+    pub(crate) fn ca_state(&self) -> Result<CaState, Status> {
+        let directory = self.machine_dir()?;
+        if let Some(state) = recorded_ca_state(&self.cluster().0)
+            && directory.advance(&state).map_err(Status::internal)?
+        {
+            info!("phase" = ?state.phase, "followed a step of the CA rotation");
+        }
+        directory.ca_state().map_err(Status::internal)
+    }
+
+    pub(crate) fn keyring(&self) -> Result<Keyring, Status> {
         let directory = self.machine_dir()?;
         if !directory.can_sign() {
             return Err(Status::failed_precondition(
                 "this machine lacks the keys of the authorities, which voters get from each other",
             ));
         }
-        directory.authorities().map_err(Status::internal)
+        self.ca_state()?;
+        directory.keyring().map_err(Status::internal)
     }
+
+    /// The keyring, if it also has the keys of a rotation that has begun.
+    pub(crate) fn complete_keyring(&self) -> Result<Keyring, Status> {
+        let why = "this voter lacks the key of a CA; see `etcdctl ca status`";
+        Some(self.keyring()?)
+            .filter(Keyring::is_complete)
+            .ok_or_else(|| Status::failed_precondition(why))
+    }
+}
+
+/// The certificates that a machine with this configuration needs.
+///
+/// # Errors
+///
+/// When the credential is malformed.
+pub fn profile(config: &Config, machine: &Credential) -> Result<CertificateProfile, pki::Error> {
+    let (life, sans) =
+        (config.cluster.autopilot.certificate_life, config.server_names(&machine.host()?));
+    Ok(CertificateProfile { life, sans, has_unique_serials: false })
+}
+
+/// The state of the CAs, from the first rotation on.
+pub(crate) fn recorded_ca_state(registry: &Registry) -> Option<CaState> {
+    serde_json::from_str(&registry.ca_state).ok()
 }
 
 /// Advances the countdowns of tokens and certificates, or starts them.
@@ -179,4 +316,16 @@ fn drop_expired(registry: &mut Registry, waited: Duration) {
 pub(crate) fn from_now(span: Duration) -> i64 {
     let time = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_add(span);
     time.as_secs().try_into().unwrap_or(i64::MAX)
+}
+
+pub(crate) fn life(seconds: i64) -> Result<Duration, Status> {
+    let life = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs);
+    life.ok_or_else(|| Status::invalid_argument("the life must be at least a second"))
+}
+
+pub(crate) fn check_room(registry: &Registry) -> Result<(), Status> {
+    let why = "the registry has too many certificates, tokens or names";
+    (registry.encoded_len() <= FILLED_BYTES_MAX)
+        .then_some(())
+        .ok_or_else(|| Status::failed_precondition(why))
 }

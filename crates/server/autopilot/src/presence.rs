@@ -24,11 +24,11 @@ use tonic::Status;
 use tracing::info;
 use urls::{Url, Urls, ids};
 
-use crate::conflicts;
-use crate::enrolment::is_valid;
 use crate::exchange::{Contact, answer, json, request};
 use crate::lineage::recorded_timeline;
+use crate::machines::{is_valid, namesakes};
 use crate::pilot::Pilot;
+use crate::{conflicts, survey};
 
 const PATH: &str = "/autopilot";
 const MEMBERS_PATH: &str = "/autopilot/members";
@@ -66,7 +66,10 @@ pub fn pages(pilot: &Pilot) -> Router {
     let show = async |State(pilot): State<Pilot>| answer(Ok(report(&pilot).await));
     let add = async |State(pilot): State<Pilot>, body: Body| answer(admit(&pilot, body).await);
     let timeline = async |State(pilot): State<Pilot>| json(&pilot.timeline_report());
+    let describe =
+        async |State(pilot): State<Pilot>, body: Body| answer(survey::respond(&pilot, body).await);
     Router::new()
+        .route(survey::PATH, put(describe))
         .route(PATH, get(show))
         .route(conflicts::PATH, get(timeline))
         .route(MEMBERS_PATH, put(add))
@@ -198,6 +201,12 @@ async fn admit(pilot: &Pilot, body: Body) -> Result<(), Status> {
         }
         if members.current.values().flat_map(|it| &it.peer_urls).any(|it| peer_urls.contains(it)) {
             return refuse("a member has this peer URL");
+        }
+        let is_member = |id: u64| members.current.values().any(|it| it.id == id);
+        if namesakes(&name, &peer_urls.concat(), registry, members).any(|it| is_member(it.member)) {
+            return refuse(
+                "another member has this name; join again with --name, or remove that one",
+            );
         }
         let mut machines = registry.machines.iter();
         match machines

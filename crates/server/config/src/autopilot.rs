@@ -1,11 +1,15 @@
 //! The flags with which a cluster looks after itself.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tls::rustls::pki_types::DnsName;
 use urls::{Scheme, Url, Urls};
 
 use crate::flags::Settings;
+use crate::inheritance::inherited_flags;
 use crate::invalid::BadConfig;
 
 /// The shortest period. In a configuration file, a number without a unit means nanoseconds.
@@ -38,6 +42,12 @@ pub struct AutopilotConfig {
     pub leader_priority: i64,
     /// `--machine-dir`
     pub machine_dir: Option<PathBuf>,
+    /// `--backup-spill-dir`
+    pub backup_spill_dir: Option<PathBuf>,
+    /// `--tls-san`, in canonical form.
+    pub sans: BTreeSet<String>,
+    /// The given flags that joining machines inherit. Empty without `--machine-dir`.
+    pub inherited_flags: BTreeMap<String, String>,
 }
 
 /// Which state is restored. The default is the newest backup in the member's own target.
@@ -59,7 +69,7 @@ pub struct RestoreConfig {
 }
 
 /// The backups that a cluster saves by itself.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupConfig {
     /// `--backup-target`
@@ -78,11 +88,10 @@ pub struct BackupConfig {
 
 impl AutopilotConfig {
     pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
-        Self::read(settings).map_err(BadConfig::Cluster)
+        check_combinations(settings).and_then(|()| Self::read(settings)).map_err(BadConfig::Cluster)
     }
 
-    fn read(settings: &Settings) -> Result<Self, String> {
-        check_combinations(settings)?;
+    pub(crate) fn read(settings: &Settings) -> Result<Self, String> {
         let path = |flag| Some(settings.text(flag)).filter(|it| !it.is_empty()).map(PathBuf::from);
         let at_least = |flag, min| {
             let duration = settings.value(flag).positive_duration().filter(|it| *it >= min);
@@ -123,8 +132,36 @@ impl AutopilotConfig {
             certificate_life: at_least("certificate-life", LIFE_MIN)?,
             leader_priority: settings.int("leader-priority"),
             machine_dir: path("machine-dir"),
+            backup_spill_dir: path("backup-spill-dir"),
+            sans: sans(settings.text("tls-san"))?,
+            inherited_flags: path("machine-dir")
+                .map(|_| inherited_flags(settings))
+                .unwrap_or_default(),
         })
     }
+}
+
+/// One spelling for each name and address.
+pub(crate) fn canonical_host(host: &str) -> String {
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    address.map_or_else(|_| host.to_lowercase(), |address| address.to_string())
+}
+
+fn sans(list: &str) -> Result<BTreeSet<String>, String> {
+    // A machine sends the list to a voter, whose limit for a request is a few kilobytes.
+    const BYTES_MAX: usize = 2_000;
+    if list.len() > BYTES_MAX {
+        return Err(format!("--tls-san must have at most {BYTES_MAX} bytes"));
+    }
+    let check = |given: &str| {
+        let san = canonical_host(given.trim_end_matches('.'));
+        let is_valid = san.parse::<IpAddr>().is_ok()
+            || DnsName::try_from(san.strip_prefix("*.").unwrap_or(&san)).is_ok();
+        let why =
+            || format!("--tls-san: {given:?} must be a DNS name or an IP address, without a port");
+        is_valid.then_some(san).ok_or_else(why)
+    };
+    list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(check).collect()
 }
 
 fn check_combinations(settings: &Settings) -> Result<(), String> {
@@ -149,6 +186,8 @@ fn check_combinations(settings: &Settings) -> Result<(), String> {
         ("backup-encrypt-to", "backup-target"),
         ("backup-interval", "backup-target"),
         ("backup-keep-for", "backup-target"),
+        ("client-cert-optional", "trusted-ca-file"),
+        ("tls-san", "machine-dir"),
     ] {
         if is_set(flag) && !is_set(needed) {
             return Err(format!("--{flag} needs --{needed}"));

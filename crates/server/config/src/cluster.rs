@@ -1,6 +1,7 @@
 //! The flags with which a member finds its cluster, checks it, and recovers it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use budget::Memory;
@@ -33,6 +34,10 @@ pub struct ClusterConfig {
     pub autopilot: AutopilotConfig,
     /// `--backend-batch-interval`
     pub backend_batch_interval: Option<Duration>,
+    /// `--client-cert-optional`
+    pub client_cert_optional: bool,
+    /// `--root-password-file`
+    pub root_password_file: Option<PathBuf>,
     /// `--divert-clients`
     pub divert_clients: bool,
     /// `--enable-console`
@@ -96,10 +101,17 @@ impl ClusterConfig {
             auto_repair: settings.bool("auto-repair"),
             autopilot: AutopilotConfig::from_settings(settings)?,
             backend_batch_interval: duration("backend-batch-interval"),
+            client_cert_optional: settings.bool("client-cert-optional"),
+            root_password_file: Some(settings.text("root-password-file"))
+                .filter(|it| !it.is_empty())
+                .map(PathBuf::from),
             divert_clients: settings.bool("divert-clients"),
             enable_console: settings.bool("enable-console"),
             enable_v2: settings.bool("enable-v2"),
-            force_new: settings.bool("force-new-cluster"),
+            force_new: match settings.text("force-new-cluster-on") {
+                "" => settings.bool("force-new-cluster"),
+                name => name == settings.text("name"),
+            },
             force_has_more_steps: false,
             force_again: settings.text("force-new-cluster-again").to_owned(),
             corrupt_check_interval: interval(settings, "corrupt-check-time")?,

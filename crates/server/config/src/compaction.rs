@@ -26,9 +26,6 @@ pub struct CompactionSteps {
     pub rest: Option<Duration>,
 }
 
-/// The time between two compactions in the mode `revision`. etcd's value.
-const REVISION_EVERY: Duration = Duration::from_secs(300);
-
 const SECONDS_PER_HOUR: u64 = 3_600;
 
 impl AutoCompaction {
@@ -66,7 +63,7 @@ impl AutoCompaction {
         match self {
             Self::Periodic(Duration::ZERO) | Self::Revision(0) => None,
             Self::Periodic(period) => Some(Retention::Period(period)),
-            Self::Revision(kept) => Some(Retention::Revisions { kept, every: REVISION_EVERY }),
+            Self::Revision(kept) => Some(Retention::revisions(kept)),
         }
     }
 

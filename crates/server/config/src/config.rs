@@ -456,7 +456,7 @@ fn data_dir(given: &str, name: &str) -> PathBuf {
 }
 
 /// The limit in bytes. A negative number means no limit, and 0 means the default.
-fn quota(bytes: i64) -> Option<u64> {
+pub(crate) fn quota(bytes: i64) -> Option<u64> {
     if bytes == 0 { Some(QUOTA_BYTES_DEFAULT) } else { u64::try_from(bytes).ok() }
 }
 

@@ -32,6 +32,8 @@ pub enum Invocation {
 pub struct Settings {
     values: BTreeMap<&'static str, Value>,
     given: BTreeMap<&'static str, Origin>,
+    /// The last text of each given flag.
+    pub(crate) texts: BTreeMap<&'static str, String>,
     /// The common names that client certificates may have. Only a configuration file sets them.
     pub(crate) client_common_names: Vec<String>,
     /// Messages to write once the log is open.
@@ -112,6 +114,10 @@ pub enum Misuse {
     Shadowed(String),
 }
 
+/// The defaults that `--autopilot` changes, besides the name.
+pub(crate) const AUTOPILOT_DEFAULTS: [(&str, &str); 2] =
+    [("auto-repair", "true"), ("max-learners", "64")];
+
 /// etcd's message for a flag that is set together with its variable.
 pub const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding \
      command-line flag (either unset environment variable or disable flag))";
@@ -160,6 +166,7 @@ impl Settings {
         Self {
             values: values.collect(),
             given: BTreeMap::new(),
+            texts: BTreeMap::new(),
             client_common_names: Vec::new(),
             remarks: Vec::new(),
         }
@@ -357,6 +364,7 @@ impl Settings {
             self.values.insert(flag.name, value);
         }
         self.given.insert(flag.name, origin);
+        self.texts.insert(flag.name, text.to_owned());
         Ok(())
     }
 
@@ -366,9 +374,7 @@ impl Settings {
     /// The host `0.0.0.0` becomes an address of this machine, because members need different URLs.
     fn advertise_listeners(&mut self) -> Result<(), Misuse> {
         if self.bool("autopilot") {
-            for (name, value) in
-                [("auto-repair", "true"), ("max-learners", "64"), ("name", &host_name())]
-            {
+            for (name, value) in AUTOPILOT_DEFAULTS.into_iter().chain([("name", &*host_name())]) {
                 if !self.is_given(name) {
                     let flag = find(name).expect("the table has these flags");
                     self.set(flag, value, self.given["autopilot"]).map_err(Misuse::Refused)?;

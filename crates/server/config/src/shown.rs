@@ -12,7 +12,7 @@ use urls::Urls;
 use crate::build_info::{GO_VERSION, architecture, git_sha};
 use crate::cluster::listing;
 use crate::gates::{GateState, states};
-use crate::{AutoCompaction, ClusterState, Config, LeaseCheckpoints};
+use crate::{ClusterState, Config, LeaseCheckpoints};
 
 type Field = (&'static str, Json);
 
@@ -52,19 +52,10 @@ impl Config {
     }
 
     /// The settings that should be equal on all members: the names of their flags, and their values
-    /// as these flags take them.
+    /// as these flags take them. This leaves out the [live ones](Self::live_settings).
     #[doc(hidden)]
     pub fn shared_settings(&self) -> Vec<(&'static str, String)> {
-        let (mode, retention) = match self.auto_compaction {
-            // The mode has no effect then.
-            disabled if disabled.retention().is_none() => ("periodic", "0".to_owned()),
-            AutoCompaction::Periodic(period) => ("periodic", go::format_duration(period)),
-            AutoCompaction::Revision(kept) => ("revision", kept.to_string()),
-        };
-        let quota = self.quota_bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string());
         let mut settings = vec![
-            ("auto-compaction-mode", mode.to_owned()),
-            ("auto-compaction-retention", retention),
             ("election-timeout", self.election_timeout.as_millis().to_string()),
             ("heartbeat-interval", self.heartbeat.as_millis().to_string()),
             ("learner-serves", self.cluster.serves_as_learner().to_string()),
@@ -72,7 +63,6 @@ impl Config {
             ("max-request-bytes", self.request_bytes_max.to_string()),
             ("max-txn-ops", self.txn_ops_max.to_string()),
             ("pre-vote", self.pre_vote.to_string()),
-            ("quota-backend-bytes", quota),
         ];
         let autopilot = &self.cluster.autopilot;
         settings.extend(autopilot.is_on.then(|| ("autopilot", "true".to_owned())));

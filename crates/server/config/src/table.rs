@@ -3,8 +3,10 @@
 //!
 //! The flags are in the order of their names. If a flag has no effect, the log says so.
 
+mod ignored;
 mod row;
 
+pub(crate) use self::ignored::IGNORED;
 pub(crate) use self::row::{Flag, Group, Support};
 use self::row::{idle, ours};
 use crate::value::SettingType;
@@ -19,27 +21,8 @@ pub(crate) fn find(name: &str) -> Option<&'static Flag> {
     Some(&FLAGS[at])
 }
 
-/// Flags that etcd ignores with a warning.
-pub(crate) const IGNORED: [&str; 15] = [
-    "cluster-active-size",
-    "cluster-remove-delay",
-    "cluster-sync-interval",
-    "config",
-    "force",
-    "max-result-buffer",
-    "max-retry-attempts",
-    "peer-election-timeout",
-    "peer-heartbeat-interval",
-    "retry-interval",
-    "snapshot",
-    "test.coverprofile",
-    "test.outputdir",
-    "v",
-    "vv",
-];
-
 /// Every flag, by name.
-pub(crate) static FLAGS: [Flag; 150] = [
+pub(crate) static FLAGS: [Flag; 155] = [
     ours(
         "advertise-client-urls",
         SettingType::Urls,
@@ -213,6 +196,13 @@ pub(crate) static FLAGS: [Flag; 150] = [
         "period whose backups are kept",
     ),
     ours(
+        "backup-spill-dir",
+        SettingType::Text,
+        "",
+        Group::Autopilot,
+        "directory for a backup's temporary files if the data directory lacks the space",
+    ),
+    ours(
         "backup-target",
         SettingType::Text,
         "",
@@ -268,6 +258,13 @@ pub(crate) static FLAGS: [Flag; 150] = [
         "",
         Group::Security,
         "the member does not connect to its own client URLs; the files are only checked",
+    ),
+    ours(
+        "client-cert-optional",
+        SettingType::Bool,
+        "false",
+        Group::Security,
+        "while authentication is enabled, allow password logins without a client certificate",
     ),
     ours(
         "client-crl-file",
@@ -540,6 +537,7 @@ pub(crate) static FLAGS: [Flag; 150] = [
         Group::Unsafe,
         "token from the log that lets a leftover --force-new-cluster act once more",
     ),
+    ours("force-new-cluster-on", SettingType::Text, "", Group::Unsafe, "force only this --name"),
     ours(
         "grpc-keepalive-interval",
         SettingType::Duration,
@@ -875,6 +873,13 @@ pub(crate) static FLAGS: [Flag; 150] = [
         "a peer that does not answer is always noticed within five seconds",
     ),
     ours(
+        "root-password-file",
+        SettingType::Text,
+        "",
+        Group::Security,
+        "at startup, enable authentication with this root password, unless it is enabled",
+    ),
+    ours(
         "self-signed-cert-validity",
         SettingType::Uint,
         "1",
@@ -918,6 +923,7 @@ pub(crate) static FLAGS: [Flag; 150] = [
     ),
     ours("tls-max-version", SettingType::Text, "", Group::Security, "TLS1.2, TLS1.3 or empty"),
     ours("tls-min-version", SettingType::Text, "TLS1.2", Group::Security, "TLS1.2 or TLS1.3"),
+    ours("tls-san", SettingType::Text, "", Group::Autopilot, "comma list of extra server SANs"),
     ours(
         "trusted-ca-file",
         SettingType::Text,

@@ -321,3 +321,11 @@ fn the_log_lists_the_settings_as_etcd_does() {
     }
     assert_eq!(shown(&config.shown(true, "0.1.3"), "initial-cluster").as_deref(), Some("\"\""));
 }
+
+#[test]
+fn a_force_can_name_its_member() {
+    let is_forced = |name| {
+        crate::Config::from_flags([name, "--force-new-cluster-on=b"]).unwrap().cluster.force_new
+    };
+    assert_eq!(["--name=a", "--name=b"].map(is_forced), [false, true]);
+}

@@ -66,7 +66,7 @@ pub(crate) struct Latest {
     is_out_of_service: AtomicBool,
     history: Mutex<History>,
     pub(crate) events: Events,
-    /// Changes with the members, the registry and the timeline.
+    /// Changes with the members, the registry, the timeline and `auth enable` or `disable`.
     pub(crate) cluster_changed: watch::Sender<()>,
     pub(crate) probe: Mutex<ProbeState>,
     /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
@@ -148,6 +148,7 @@ impl Latest {
         if !Arc::ptr_eq(&former.members, &published.members)
             || !Arc::ptr_eq(former.registry(), published.registry())
             || !Arc::ptr_eq(former.timeline(), published.timeline())
+            || former.auth.is_enabled() != published.auth.is_enabled()
         {
             self.history.lock().set_learners(Instant::now(), &published.conf_state.learners);
             self.events.members_changed(&former.members, &published.members);

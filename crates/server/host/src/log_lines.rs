@@ -125,14 +125,14 @@ fn snapshot(latest: &Latest, marker: &Marker, message: &str) {
 }
 
 /// Logs that a group of entries has scheduled a compaction, or has exceeded the quota.
-pub(crate) fn space(applied: &Applied, quota_bytes: Option<u64>) {
+pub(crate) fn space(applied: &Applied, quota_bytes: impl Fn() -> Option<u64>) {
     if let Some(revision) = applied.compacted {
         info!("revision" = revision.0, "compact tree index");
     }
     if applied.proposals.iter().any(|one| matches!(Operation::of(one), Operation::Alarm(_))) {
         warn!(
-            "quota-size-bytes" = quota_bytes,
-            "quota-size" = quota_bytes.map(format_size),
+            "quota-size-bytes" = quota_bytes(),
+            "quota-size" = quota_bytes().map(format_size),
             "error" = refusals::words(Refusal::NoSpace),
             "message exceeded backend quota; raising alarm"
         );

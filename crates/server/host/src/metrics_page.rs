@@ -115,7 +115,7 @@ impl MetricsPage {
         let size = engine.disk_bytes.max(in_use);
         page.add("etcd_mvcc_db_total_size_in_bytes", &[], size);
         page.add("etcd_mvcc_db_total_size_in_use_in_bytes", &[], in_use);
-        let quota = self.config.state.quota_bytes;
+        let quota = self.config.state.or_shared(published.registry()).quota_bytes;
         let quota = quota.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         page.add("etcd_server_quota_backend_bytes", &[], quota);
         page.add("etcd_mvcc_db_open_read_transactions", &[], self.reads.running());

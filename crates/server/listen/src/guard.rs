@@ -34,10 +34,10 @@ impl Handshaker {
         };
         let stream = accepted.map_err(|rejected| self.complain(&rejected, from)).ok()?;
         let (_, connection) = stream.get_ref();
-        let shown = connection.peer_certificates().and_then(<[_]>::first).cloned();
+        let shown = connection.peer_certificates().unwrap_or_default().to_vec();
         // This cannot fail, because the certificate was parsed when it was verified.
-        let name = shown.as_ref().and_then(|it| Names::of(it).ok()).map(|names| names.common_name);
-        Some((self.acceptor.revocations().guard(stream, shown.as_ref()), name))
+        let name = shown.first().and_then(|it| Names::of(it).ok()).map(|names| names.common_name);
+        Some((self.acceptor.revocations().guard_chain(stream, &shown), name))
     }
 
     /// Logs a rejected connection. The level is `debug` if the client sent nothing, because

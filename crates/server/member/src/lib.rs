@@ -47,6 +47,7 @@ mod parts;
 mod piloting;
 mod plan;
 mod program;
+mod root_password;
 mod security;
 mod serving;
 mod start;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use autopilot::{certificates, presence};
+use autopilot::{certificates, presence, settings};
 use config::Error;
 use host::Handle;
 use lifecycle::{Ending, Lifecycle, Next, StopReason};
@@ -15,7 +15,7 @@ use crate::failure::{End, Failure};
 use crate::plan::{Plan, Settled};
 use crate::serving::{Addresses, Routes, Servers, log_lines};
 use crate::start::{self, Running};
-use crate::timelines;
+use crate::{root_password, timelines};
 
 /// A running member. It serves its peers from the start, and its clients after it has joined its
 /// cluster. If it is dropped before [`stop`](Self::stop) is called, it ends as if its process was
@@ -32,11 +32,16 @@ pub struct Member {
 impl Member {
     pub(crate) async fn assemble(settled: Settled, routes: Option<Routes>) -> Result<Self, End> {
         let (addresses, peers) = Addresses::bind(&settled.config).await?;
-        let settings = &settled.config.cluster.autopilot;
-        if let Some(directory) = settings.machine_dir.clone().map(MachineDir)
-            && let Err(error) = certificates::renew_if_due(&directory, &settled.config).await
+        let root_password = root_password::read(&settled.config)?;
+        if let Some(directory) =
+            settled.config.cluster.autopilot.machine_dir.clone().map(MachineDir)
         {
-            warn!("error" = %error, "starting with certificates that are due for renewal");
+            for line in settings::ignored_lines(&directory) {
+                warn!("reason" = line, "a setting has no effect");
+            }
+            if let Err(error) = certificates::renew_if_due(&directory, &settled.config).await {
+                warn!("error" = %error, "starting with certificates that are due for renewal");
+            }
         }
         let plan = Arc::new(Plan::new(settled)?);
         Box::pin(timelines::check_start(&plan)).await?;
@@ -66,11 +71,11 @@ impl Member {
             }
         };
         running.keep_etcd_out(&plan).await;
-        running.piloting.joined(
-            &running.handle,
-            &plan,
-            running.api.as_ref().expect("it has started"),
-        );
+        let api = running.api.as_ref().expect("it has started");
+        if let Some(password) = root_password {
+            Box::pin(root_password::enable_auth(&running.handle, api, &password)).await;
+        }
+        running.piloting.joined(&running.handle, &plan, api);
         log_lines::joined(&plan, &running.handle);
         servers.show(lifecycle.wait());
         log_lines::serving_clients(&plan.config);

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use api::Api;
 #[cfg(feature = "backups")]
-use autopilot::backups::{self, Schedule};
-use autopilot::{Pilot, certificates, presence};
+use autopilot::backups::{self, CurrentSchedule};
+use autopilot::{Listeners, Pilot, certificates, presence, settings};
 use config::{BadConfig, Config};
 use host::{Handle, StopReason};
-use tls::Revocations;
 use tokio::task::JoinSet;
 use tracing::warn;
 use urls::Scheme;
@@ -19,9 +18,8 @@ use crate::plan::Plan;
 /// The autopilot of a running member. Dropping it ends its tasks.
 pub(crate) struct Piloting {
     pub(crate) pilot: Pilot,
-    revocations: Vec<Revocations>,
     #[cfg(feature = "backups")]
-    schedule: Option<Schedule>,
+    schedule: CurrentSchedule,
     tasks: JoinSet<()>,
 }
 
@@ -49,22 +47,16 @@ pub(crate) fn check(config: &Config, chosen: &ChosenParts) -> Result<(), BadConf
 impl Piloting {
     /// Begins to apply revocations. This must precede the first connection of a peer.
     pub(crate) fn new(handle: &Handle, Plan { config, security, .. }: &Plan) -> Self {
-        let acceptors = [&security.clients, &security.metrics, &security.peers];
-        let revocations =
-            Vec::from_iter(acceptors.into_iter().flatten().map(|it| it.revocations().clone()));
-        let (pilot, mut tasks) = (Pilot::new(handle, config), JoinSet::new());
-        tasks.spawn(certificates::follow_revocations(pilot.clone(), revocations.clone()));
+        let [clients, metrics, peers] = [&security.clients, &security.metrics, &security.peers]
+            .map(|it| it.as_ref().map(|it| it.revocations().clone()).unwrap_or_default());
+        let pilot =
+            Pilot::new(handle, config).with_listeners(Listeners { clients, metrics, peers });
+        let mut tasks = JoinSet::new();
+        tasks.spawn(certificates::follow_revocations(pilot.clone()));
         Self {
-            pilot,
-            revocations,
             #[cfg(feature = "backups")]
-            schedule: config
-                .cluster
-                .autopilot
-                .backups
-                .iter()
-                .find(|it| it.saves)
-                .map(Schedule::new),
+            schedule: CurrentSchedule::new(&pilot),
+            pilot,
             tasks,
         }
     }
@@ -72,12 +64,15 @@ impl Piloting {
     /// Adds the calls and the metrics.
     pub(crate) fn extend(&self, api: Api) -> Api {
         #[cfg(feature = "backups")]
-        let api = match self.schedule.clone() {
-            Some(schedule) => api.with_metrics(move |page| schedule.show(page)),
-            None => api,
-        };
+        let schedule = self.schedule.clone();
         let pilot = self.pilot.clone();
-        let api = api.with_metrics(move |page| pilot.show_conflicts(page));
+        let api = api.with_metrics(move |page| {
+            #[cfg(feature = "backups")]
+            schedule.show(page);
+            pilot.show_conflicts(page);
+            pilot.show_expiries(page);
+            settings::show(&pilot, page);
+        });
         api.with_autopilot(Arc::new(self.pilot.clone()))
     }
 
@@ -85,12 +80,10 @@ impl Piloting {
     #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "only backups call it"))]
     pub(crate) fn joined(&mut self, handle: &Handle, plan: &Arc<Plan>, api: &Api) {
         handle.note_changes();
-        certificates::revoke(&self.pilot, &self.revocations);
+        certificates::revoke(&self.pilot);
         self.tasks.spawn(autopilot::end_own_drain(self.pilot.clone()));
         #[cfg(feature = "backups")]
-        if let Some(schedule) = self.schedule.clone() {
-            self.tasks.spawn(schedule.run(self.pilot.clone(), api.services_as_root()));
-        }
+        self.tasks.spawn(self.schedule.clone().run(self.pilot.clone(), api.services_as_root()));
         if !plan.config.cluster.autopilot.is_on {
             return;
         }

@@ -46,10 +46,16 @@ fn restart(root: &Path, backups: &str) {
     let admin = etcdctl(root, CLIENT_URL, "machine/root.pem", "machine/root.pem").patient();
     check_hash(&admin, 5, 1_612_282_169);
     put_and_wait_for_backup(&admin, "later", backups);
+    let recorded = admin.run(&["backup", "list", backups]).lines().count();
     admin.run(&["upgrade", "finish"]);
     put_and_wait_for_backup(&admin, "later", backups);
     let listed = admin.run(&["backup", "list", backups]);
-    assert!(listed.trim_end().ends_with("changes, encrypted"), "{listed}");
+    // The registry records the moved target. Any other full backup would mean a broken chain.
+    let mut added = listed.lines().skip(recorded);
+    assert!(
+        added.all(|it| it.ends_with("changes, encrypted") || it.contains("registry")),
+        "{listed}"
+    );
     let [identity, _] = identity_files(root);
     let verified = admin.run(&["backup", "verify", backups, "--identity-file", &identity]);
     assert!(verified.contains("3 keys"), "{verified}");

@@ -35,3 +35,11 @@ groups:
         annotations:
           summary: Members of this cluster are on different timelines.
           description: "`etcdctl doctor` shows both sides, and how to keep either."
+
+      - alert: etcddCertificateExpiring
+        expr: max by (namespace, job, kind) (etcdd_certificates_expiring) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A certificate is near the end of its life, and has not been renewed.
+          description: "`etcdctl doctor` shows the time that is left, and what to do."

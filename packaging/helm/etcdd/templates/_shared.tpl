@@ -1,5 +1,42 @@
+{{/*
+`helm upgrade --reuse-values` ignores the defaults of a newer chart. So the templates read each value
+that release 0.1.3 lacks with a default of their own.
+*/}}
+
 {{- define "etcdd.name" -}}
+{{- if .Values.fullnameOverride -}}
+{{ .Values.fullnameOverride }}
+{{- else if .Values.nameOverride -}}
+{{ .Release.Name }}-{{ .Values.nameOverride }}
+{{- else -}}
 {{ .Release.Name }}{{ if not (contains "etcd" .Release.Name) }}-etcdd{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* The effective values below `tls`, as JSON. cert-manager provides the Secrets that are not named. */}}
+{{- define "etcdd.tls" -}}
+{{- $tls := deepCopy .Values.tls }}
+{{- $_ := set $tls "clientCertAuth" (dig "clientCertAuth" true $tls) }}
+{{- $_ := set $tls "managed" list }}
+{{- if dig "certManager" "enabled" false $tls }}
+  {{- range $use, $isWanted := dict "client" $tls.clientCertAuth "peer" (dig "certManager" "peers" true $tls) "server" true }}
+    {{- if and $isWanted (not (get $tls (print $use "Secret"))) }}
+      {{- $_ := set $tls (print $use "Secret") (printf "%s-%s-tls" (include "etcdd.name" $) $use) }}
+      {{- $_ := set $tls "managed" (append $tls.managed $use) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- toJson $tls }}
+{{- end }}
+
+{{/* The volume with the root password, if there is one. */}}
+{{- define "etcdd.passwordVolume" -}}
+{{- with (.Values.auth).rootPasswordSecret -}}
+- name: root
+  secret:
+    secretName: {{ quote . }}
+    items: [{ key: {{ $.Values.auth.rootPasswordKey | default "password" | quote }}, path: password }]
+{{- end }}
 {{- end }}
 
 {{/* The name that stands for all pods, and the domain of their own names. */}}
@@ -13,12 +50,12 @@ http{{ if . }}s{{ end }}
 {{- end }}
 
 {{- define "etcdd.endpoint" -}}
-{{ include "etcdd.scheme" .Values.tls.serverSecret }}://{{ include "etcdd.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
+{{ include "etcdd.scheme" (include "etcdd.tls" . | fromJson).serverSecret }}://{{ include "etcdd.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
 {{- end }}
 
 {{- define "etcdd.founders" -}}
 {{- range until (int .Values.founders) -}}
-{{ if . }},{{ end }}{{ include "etcdd.scheme" $.Values.tls.peerSecret }}://{{ include "etcdd.name" $ }}-{{ . }}.{{ include "etcdd.domain" $ }}:2380
+{{ if . }},{{ end }}{{ include "etcdd.scheme" (include "etcdd.tls" $ | fromJson).peerSecret }}://{{ include "etcdd.name" $ }}-{{ . }}.{{ include "etcdd.domain" $ }}:2380
 {{- end }}
 {{- end }}
 
@@ -28,7 +65,7 @@ http{{ if . }}s{{ end }}
 {{- end }}
 
 {{- define "etcdd.release" -}}
-app.kubernetes.io/name: etcdd
+app.kubernetes.io/name: {{ coalesce .Values.fullnameOverride .Values.nameOverride "etcdd" | quote }}
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end }}
 
@@ -47,10 +84,10 @@ labels:
 {{- end }}
 
 {{- define "etcdd.pod" -}}
-automountServiceAccountToken: false
-{{- /* A Service named etcd would add variables that look like flags. */}}
+{{- /* A Service named etcd would add variables that look like flags. */ -}}
 enableServiceLinks: false
-securityContext: {{ toJson .Values.podSecurityContext }}
+{{- $context := .Values.podSecurityContext | default dict }}
+securityContext: {{ toJson (ternary (omit $context "fsGroup" "runAsGroup" "runAsUser") $context (eq true .Values.arbitraryUid)) }}
 {{- range $key, $value := pick .Values "nodeSelector" "priorityClassName" "tolerations" }}
 {{- if $value }}
 {{ $key }}: {{ toJson $value }}

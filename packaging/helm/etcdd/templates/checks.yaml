@@ -3,6 +3,7 @@
 {{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) }}
   {{- fail (printf "the name %s must begin with a letter, and have no dot and at most 52 characters" $name) }}
 {{- end }}
+{{- $tls := include "etcdd.tls" . | fromJson }}
 {{- with .Values }}
   {{- if lt (int .replicas) (int (max .founders .voters)) }}
     {{- fail (printf "replicas (%v) must be at least founders (%v) and voters (%v)" .replicas .founders .voters) }}
@@ -10,18 +11,45 @@
   {{- if and (eq (int .founders) 1) (gt (int .replicas) 1) }}
     {{- fail "several replicas need at least 3 founders, because a single one can found a second cluster after losing its volume" }}
   {{- end }}
+  {{- $isForced := get (.flags | default dict) "force-new-cluster" | toString | lower | regexMatch "^(1|t|true)$" }}
+  {{- if and $isForced (gt (int .replicas) 3) }}
+    {{- fail "with flags.force-new-cluster, each pod with data could start its own cluster; name one in recoverFrom instead" }}
+  {{- end }}
+  {{- if and .recoverFrom (not (has (trimPrefix (print $name "-") .recoverFrom) (without (toStrings (until (int .replicas))) .recoverFrom))) }}
+    {{- fail (printf "recoverFrom must name a pod, such as %s-0" $name) }}
+  {{- end }}
+  {{- if and (has "client" $tls.managed) (not (has "server" $tls.managed)) (not $tls.certManager.issuerRef) }}
+    {{- fail "your own tls.serverSecret needs tls.clientSecret or tls.certManager.issuerRef from the same CA" }}
+  {{- end }}
   {{- if and .backup.bucket .backup.claim }}
     {{- fail "set only one of backup.bucket and backup.claim" }}
   {{- end }}
   {{- if and (or .backup.restore .backup.encryptTo) (not (or .backup.bucket .backup.claim)) }}
     {{- fail "backup.restore and backup.encryptTo need backup.bucket or backup.claim" }}
   {{- end }}
-  {{- if and .tls.serverSecret .hook.enabled (not .tls.clientSecret) }}
+  {{- if and $tls.serverSecret $tls.clientCertAuth .hook.enabled (not $tls.clientSecret) }}
     {{- fail "tls.serverSecret needs tls.clientSecret, with which the hook connects" }}
   {{- end }}
 {{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "etcdd/founders" "" }}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- /* Kubernetes would reject the StatefulSet only after the Services had lost their pods. */}}
+{{- if and $live (not (deepEqual $live.spec.selector.matchLabels (include "etcdd.selector" . | fromYaml))) }}
+  {{- fail "the selector cannot change: keep nameOverride and fullnameOverride as they were at the installation" }}
+{{- end }}
+{{- with $live | dig "metadata" "annotations" "etcdd/founders" "" }}
   {{- if ne . (include "etcdd.founders" $) }}
-    {{- fail (printf "the founders must stay %s: keep founders, clusterDomain and tls.peerSecret" .) }}
+    {{- fail (printf "the founders must stay %s: keep founders, clusterDomain and tls.peerSecret; without peer TLS, set tls.certManager.peers=false" .) }}
+  {{- end }}
+{{- end }}
+{{- /* Under another name, an empty cluster would replace the present one. */}}
+{{- if .Release.IsUpgrade }}
+  {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+    {{- $notes := .metadata.annotations | default dict }}
+    {{- $isOwn := eq (get $notes "meta.helm.sh/release-name") $.Release.Name }}
+    {{- /* Release 0.1.3 does not say which subchart an object is from. */}}
+    {{- $chart := get $notes "etcdd/chart" | default (ternary $.Template.BasePath "" (empty $live)) }}
+    {{- if and $isOwn (get $notes "etcdd/founders") (eq $chart $.Template.BasePath) (ne .metadata.name $name) }}
+      {{- fail (printf "the name must stay %s: keep nameOverride and fullnameOverride; to add a second cluster, first upgrade without it" .metadata.name) }}
+    {{- end }}
   {{- end }}
 {{- end }}

@@ -1,61 +1,90 @@
 {{- if .Values.hook.enabled }}
 {{- $name := include "etcdd.name" . }}
 {{- $voters := include "etcdd.voters" . }}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $size := printf "%s of %v" $voters .Values.replicas }}
-{{- /* `helm template` sees no StatefulSet, and must assume that the size changes. */}}
-{{- $isResized := ne $size (dig "metadata" "annotations" "etcdd/size" "" $live) }}
+{{- $set := list . "autopilot" "set" }}
 
-{{- /* A rollback runs the stored hook of its target, which cannot know the state at that time. */}}
-{{- $events := list "pre-rollback" }}
-{{- /* The job needs a quorum. An upgrade that repairs a cluster must not wait for one. */}}
-{{- if or $isResized (dig "status" "readyReplicas" 0 $live) }}
-  {{- $events = append $events "pre-upgrade" }}
-{{- end }}
-{{- /* A new cluster begins with its founders as voters. */}}
-{{- if ne (int $voters) (int .Values.founders) }}
-  {{- $events = append $events "post-install" }}
-{{- end -}}
+{{- /* `helm template` always claims to install, but it finds no objects. */}}
+{{- $restores := and .Values.backup.restore (lookup "v1" "ServiceAccount" .Release.Namespace "default") }}
+{{- if and .Release.IsInstall (or $restores (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name))) }}
+{{- /* Old data names the pods that were wanted then. A hook would run too late for `--wait`. */}}
+---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-members
+  name: {{ $name }}-adopt
   {{- include "etcdd.metadata" . | nindent 2 }}
-  annotations:
-    helm.sh/hook: {{ join "," $events }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  activeDeadlineSeconds: {{ int .Values.hook.timeoutSeconds }}
-  template:
-    metadata:
-      labels:
-        {{- include "etcdd.release" . | nindent 8 }}
-        app.kubernetes.io/component: hook
-    spec:
-      {{- include "etcdd.pod" . | nindent 6 }}
-      restartPolicy: Never
-      containers:
-        - name: etcdctl
-          {{- include "etcdd.container" . | nindent 10 }}
-          command:
-            - etcdctl
-            - autopilot
-            - set
-            - --voters={{ $voters }}
-            - --members={{ range until (int .Values.replicas) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}{{ end }}
-            - --wait={{ int .Values.hook.timeoutSeconds }}s
-            - --endpoints={{ include "etcdd.endpoint" . }}
-            {{- if .Values.tls.serverSecret }}
-            - --cacert=/etc/etcdd/client/ca.crt
-            - --cert=/etc/etcdd/client/tls.crt
-            - --key=/etc/etcdd/client/tls.key
-            {{- end }}
-          env: {{ toJson .Values.hook.env }}
-          resources: {{ toJson .Values.hook.resources }}
-      {{- if .Values.tls.serverSecret }}
-          volumeMounts:
-            - { name: client, mountPath: /etc/etcdd/client, readOnly: true }
-      volumes:
-        - { name: client, secret: { secretName: {{ quote .Values.tls.clientSecret }} } }
-      {{- end }}
+  {{- include "etcdd.job" $set | nindent 2 }}
+{{- else if ne (int $voters) (int .Values.founders) }}
+{{- /* A new cluster begins with its founders as voters. */}}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "etcdd.hook" (list . "voters" "post-install" 0) | nindent 2 }}
+spec:
+  {{- include "etcdd.job" $set | nindent 2 }}
+{{- end }}
+
+{{- if include "etcdd.guardsQuorum" . }}
+{{- $access := include "etcdd.hook" (list . "hook" "pre-upgrade,pre-rollback,post-upgrade,post-rollback" -1) }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- $access | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- $access | nindent 2 }}
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [{{ $name }}]
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: [{{ range until (int .Values.replicas) }}{{ if . }}, {{ end }}{{ $name }}-{{ . }}{{ end }}]
+    verbs: [get, delete]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- $access | nindent 2 }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-hook }
+subjects:
+  - { kind: ServiceAccount, name: {{ $name }}-hook, namespace: {{ quote .Release.Namespace }} }
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "etcdd.hook" (list . "members" "pre-upgrade,pre-rollback" 0) | nindent 2 }}
+spec:
+  {{- include "etcdd.job" (list . "kubernetes" "pause") | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "etcdd.hook" (list . "resume" "post-upgrade,post-rollback" 0) | nindent 2 }}
+spec:
+  {{- include "etcdd.job" (list . "kubernetes" "resume") | nindent 2 }}
+{{- else }}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- /* `helm template` sees no StatefulSet, and must assume that the size changes. */}}
+{{- $isResized := ne (printf "%s of %v" $voters .Values.replicas) (dig "metadata" "annotations" "etcdd/size" "" $live) }}
+{{- /* A rollback runs the stored hook of its target, which cannot know the state at that time. */}}
+{{- $events := "pre-rollback" }}
+{{- /* The job needs a quorum. An upgrade that repairs a cluster must not wait for one. */}}
+{{- if or $isResized (dig "status" "readyReplicas" 0 $live) }}
+  {{- $events = "pre-rollback,pre-upgrade" }}
+{{- end }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "etcdd.hook" (list . "members" $events 0) | nindent 2 }}
+spec:
+  {{- include "etcdd.job" $set | nindent 2 }}
+{{- end }}
 {{- end }}

@@ -1,6 +1,12 @@
 {{- $name := include "etcdd.name" . }}
-{{- $tls := .Values.tls }}
+{{- $tls := include "etcdd.tls" . | fromJson }}
 {{- $backup := .Values.backup }}
+{{- $password := include "etcdd.passwordVolume" . }}
+{{- $env := .Values.env | default list }}
+{{- /* A variable, because an image of release 0.1.3 would reject the flag. */}}
+{{- if and (or $backup.bucket $backup.claim) (dig "spill" true $backup) (not (get (.Values.flags | default dict) "backup-spill-dir")) }}
+  {{- $env = prepend $env (dict "name" "ETCD_BACKUP_SPILL_DIR" "value" "/tmp") }}
+{{- end }}
 {{- $identity := and $backup.restore $backup.identitySecret }}
 {{- $secrets := dict "peer" $tls.peerSecret "server" $tls.serverSecret "age" $identity -}}
 apiVersion: apps/v1
@@ -9,6 +15,7 @@ metadata:
   name: {{ $name }}
   {{- include "etcdd.metadata" . | nindent 2 }}
   annotations:
+    etcdd/chart: {{ quote .Template.BasePath }}
     etcdd/founders: {{ include "etcdd.founders" . }}
     etcdd/size: {{ include "etcdd.voters" . }} of {{ .Values.replicas }}
 spec:
@@ -27,6 +34,7 @@ spec:
       annotations: {{ toJson . }}
       {{- end }}
     spec:
+      automountServiceAccountToken: false
       {{- include "etcdd.pod" . | nindent 6 }}
       {{- range $key, $value := pick .Values "affinity" "serviceAccountName" }}
       {{- if $value }}
@@ -59,8 +67,13 @@ spec:
             {{- if $tls.serverSecret }}
             - --cert-file=/etc/etcdd/server/tls.crt
             - --key-file=/etc/etcdd/server/tls.key
+            {{- if $tls.clientCertAuth }}
             - --trusted-ca-file=/etc/etcdd/server/ca.crt
             - --client-cert-auth
+            {{- end }}
+            {{- end }}
+            {{- if $password }}
+            - --root-password-file=/etc/etcdd/root/password
             {{- end }}
             {{- if $tls.peerSecret }}
             - --peer-cert-file=/etc/etcdd/peer/tls.crt
@@ -79,6 +92,9 @@ spec:
             {{- with $backup.encryptTo }}
             - --backup-encrypt-to={{ join "," . }}
             {{- end }}
+            {{- with .Values.recoverFrom }}
+            - --force-new-cluster-on={{ . }}
+            {{- end }}
             {{- if $backup.restore }}
             - --autopilot-restore
             {{- end }}
@@ -88,7 +104,7 @@ spec:
             {{- range $flag, $value := .Values.flags }}
             - {{ printf "--%s=%v" $flag $value | quote }}
             {{- end }}
-          {{- range $key, $value := pick .Values "env" "envFrom" "resources" }}
+          {{- range $key, $value := set (pick .Values "envFrom" "resources") "env" $env }}
           {{- if $value }}
           {{ $key }}: {{ toJson $value }}
           {{- end }}
@@ -114,6 +130,9 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/etcd }
             - { name: tmp, mountPath: /tmp }
+            {{- if $password }}
+            - { name: root, mountPath: /etc/etcdd/root, readOnly: true }
+            {{- end }}
             {{- if $backup.claim }}
             - { name: backups, mountPath: /var/backups }
             {{- end }}
@@ -124,6 +143,7 @@ spec:
             {{- end }}
       volumes:
         - { name: tmp, emptyDir: {} }
+        {{- $password | nindent 8 }}
         {{- with $backup.claim }}
         - { name: backups, persistentVolumeClaim: { claimName: {{ quote . }} } }
         {{- end }}

@@ -152,7 +152,7 @@ fn s3(bucket: &str, options: &BucketOptions) -> Result<Service, Error> {
 
 fn bucket_url(bucket: &str, options: &BucketOptions) -> Result<String, Error> {
     let endpoint = options.text(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])?;
-    let endpoint = endpoint.ok_or_else(|| needs("--s3-endpoint or AWS_ENDPOINT_URL"))?;
+    let endpoint = endpoint.ok_or_else(|| needs("--s3-endpoint or AWS_ENDPOINT_URL_S3"))?;
     // The message omits the URL, because an invalid one may contain a password.
     let invalid = || Error("the S3 endpoint must have the form http[s]://host[:port]".into());
     let url = parse_url(endpoint).filter(|url| url.path() == "/" && url.query().is_none());

@@ -85,7 +85,7 @@ impl Work<'_> {
         {
             return Ok(Err(refusal));
         }
-        let quota = Quota { bytes_max: self.config.quota_bytes };
+        let quota = Quota { bytes_max: self.config.quota_bytes }.or_shared(&self.registry);
         // The size is read before the command runs, because `cost` estimates what the command adds
         // to it.
         let size = quota::size(self.group.store(), self.lessor.count(), self.v2);
@@ -198,7 +198,17 @@ impl Work<'_> {
         if self.level < Level::IMPORTED && raised_by(command) >= Level::IMPORTED {
             self.reach_imported(command)?;
         }
-        Ok(self.set_cluster_version(text).inspect(|_| self.adopt_timeline(command)))
+        let former = self.level;
+        let verdict = self.set_cluster_version(text).inspect(|_| self.adopt_timeline(command));
+        // Without authentication, the certificate of a deleted user still works and may be in use.
+        if former < Level::SHARED_SETTINGS
+            && self.level >= Level::SHARED_SETTINGS
+            && self.auth.is_enabled()
+        {
+            let is_deleted = |name: &str| self.auth.users().all(|user| user != name);
+            registry::revoke_users(&mut self.registry, self.group.tables_mut(), is_deleted);
+        }
+        Ok(verdict)
     }
 
     /// Applies [`with_timeline`](crate::with_timeline).

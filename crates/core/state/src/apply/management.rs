@@ -15,6 +15,7 @@ use crate::Command;
 use crate::apply::work::Work;
 use crate::codec::users::UserChange;
 use crate::level::Level;
+use crate::records::registry;
 use crate::records::users::{AuthCommandReport, TokenChange, store};
 use crate::refusal::Refusal;
 use crate::verdict::Verdict;
@@ -50,6 +51,11 @@ impl Work<'_> {
         });
         let tables = self.group.tables_mut();
         changes.into_iter().for_each(|change| store(tables, change));
+        if let UserChange::DeleteUser(user) = wanted
+            && self.level >= Level::SHARED_SETTINGS
+        {
+            registry::revoke_users(&mut self.registry, tables, |name| name == user.name);
+        }
         Ok(Verdict::Done)
     }
 

@@ -39,7 +39,9 @@ impl Work<'_> {
             return Ok(Err(refusal));
         }
         let size = quota::size(self.group.store(), self.lessor.count(), self.v2);
-        let fits = Quota { bytes_max: self.config.quota_bytes }.allows(size, cost);
+        let fits = Quota { bytes_max: self.config.quota_bytes }
+            .or_shared(&self.registry)
+            .allows(size, cost);
         let answer = match self.write_v2(&request)? {
             Ok(_) if !fits => {
                 self.exceeded = true;

@@ -144,10 +144,6 @@ impl Machine {
             snapshot: Snapshot::open(view)?,
         });
         let compaction = Compaction::pending(published.snapshot.store());
-        // A command can be lost, so a compaction is repeated after the same time as the revocation
-        // of a lease.
-        let retry = config.lease.retry;
-        let compactor = config.retention.map(|retention| Compactor::new(retention, retry));
         let (writers, heads) = (Writers::default(), Heads::new());
         let mut machine = Self {
             backend,
@@ -159,8 +155,9 @@ impl Machine {
             ignored_alarm: None,
             heads,
             compaction,
-            compactor,
+            compactor: None,
         };
+        machine.follow_retention();
         if !unfinished.is_empty() {
             let Unfinished { changes, rest } = Unfinished::read(unfinished)?;
             let group = Group::resume(&machine.published.snapshot, changes);
@@ -320,6 +317,7 @@ impl Machine {
                 out_of_service,
             });
         }
+        self.follow_retention();
         self.heads = heads;
         let (completions, changes) = results.unwrap_or_default();
         Ok(Applied {
@@ -368,6 +366,15 @@ impl Machine {
     #[must_use]
     pub fn has_compaction(&self) -> bool {
         self.published.is_compacting()
+    }
+
+    /// Restarts automatic compaction if the retention has changed.
+    fn follow_retention(&mut self) {
+        let wanted = self.config.or_shared(self.published.registry()).retention;
+        if wanted != self.compactor.as_ref().map(|compactor| compactor.retention) {
+            // A command can be lost, so a compaction is retried like the revocation of a lease.
+            self.compactor = wanted.map(|it| Compactor::new(it, self.config.lease.retry));
+        }
     }
 
     /// The time at which to call [`handle_timeout`](Self::handle_timeout) next.

@@ -1,6 +1,7 @@
 //! The limit on the amount of stored data.
 
 use mvcc::Store;
+use proto::autopilotpb::Registry;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use v2store::Summary;
@@ -26,6 +27,12 @@ pub struct Quota {
 }
 
 impl Quota {
+    /// This quota, unless the cluster's shared settings have one.
+    #[must_use]
+    pub fn or_shared(self, registry: &Registry) -> Self {
+        registry.quota_bytes.map_or(self, |bytes| Self { bytes_max: bytes.try_into().ok() })
+    }
+
     /// Whether a command of this cost is allowed when so many bytes are stored. A command without
     /// cost is always allowed, because such commands free space.
     #[must_use]

@@ -1,6 +1,8 @@
 //! The registry of the autopilot. It is small, so a change replaces all of it. The change has an
 //! effect only if it follows the present version, so no decision rests on an outdated registry.
 
+use alloc::sync::Arc;
+
 use backend::{Fault, View};
 use mvcc::Overlay;
 use prost::Message;
@@ -29,6 +31,24 @@ pub(crate) fn replace(
     }
     tables.put(CLUSTER, REGISTRY, encoded.to_vec());
     Ok(next)
+}
+
+/// Revokes the certificates of deleted users, so that a new user with the name does not get them.
+pub(crate) fn revoke_users(
+    registry: &mut Arc<Registry>,
+    tables: &mut Overlay,
+    is_deleted: impl Fn(&str) -> bool,
+) {
+    let mut next = Registry::clone(registry);
+    for certificate in next.certificates.iter_mut().filter(|it| !it.is_anonymous) {
+        certificate.is_revoked |= is_deleted(&certificate.user);
+    }
+    if next != **registry {
+        next.version = next.version.saturating_add(1);
+        // Each member encodes this itself, so a new field needs a level before it is used.
+        tables.put(CLUSTER, REGISTRY, next.encode_to_vec());
+        *registry = Arc::new(next);
+    }
 }
 
 /// Why etcd cannot continue with this registry, as a sentence for the operator.

@@ -124,6 +124,8 @@ impl Situation<'_> {
         let record = self.record(|registry| {
             registry.replaced.drain(..registry.replaced.len().saturating_sub(REPLACED_MAX - 1));
             registry.replaced.push(id.0);
+            registry.replaced_urls.extend(member.peer_urls.first().map(|url| (id.0, url.clone())));
+            registry.replaced_urls.retain(|id, _| registry.replaced.contains(id));
         });
         Some((record, reason))
     }

@@ -40,7 +40,7 @@ const SIGNS_CERTIFICATES: u8 = 0x80 >> 5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Certificate {
     /// The whole certificate.
-    pub(super) der: Vec<u8>,
+    pub(crate) der: Vec<u8>,
     /// The bytes that the authority has signed.
     pub(super) signed: Vec<u8>,
     /// The algorithm of the signature, with its parameters.
@@ -49,7 +49,7 @@ pub(crate) struct Certificate {
     pub(super) key: PublicKey,
     pub(super) issuer: Name,
     pub(super) subject: Name,
-    pub(super) not_before: UnixTime,
+    pub(crate) not_before: UnixTime,
     pub(super) not_after: UnixTime,
     pub(super) extensions: Extensions,
     /// From 1 to 3.

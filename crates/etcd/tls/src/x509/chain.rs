@@ -226,6 +226,10 @@ fn unknown_authority(hint: Option<(String, &Certificate)>) -> InvalidCertificate
 }
 
 impl Certificate {
+    pub(crate) fn is_signed_by(&self, ca: &Self, algorithms: WebPkiSupportedAlgorithms) -> bool {
+        ca.subject.der == self.issuer.der && self.check_signature(ca, algorithms).is_ok()
+    }
+
     /// Checks that an authority has signed this certificate and is allowed to sign certificates, as
     /// Go's `CheckSignatureFrom` does.
     fn check_signature(

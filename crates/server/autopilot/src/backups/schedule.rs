@@ -4,7 +4,7 @@
 //! former leader is still saving, the target accepts only one of both backups.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,7 +43,7 @@ const CONTESTED: &str = "backup-contested";
 
 /// The backups of a member, and their metrics. Clones share them.
 #[derive(Clone)]
-pub struct Schedule {
+pub(super) struct Schedule {
     config: BackupConfig,
     known: Arc<Mutex<Known>>,
     target: Arc<Mutex<TargetState>>,
@@ -60,8 +60,7 @@ struct Known {
 
 impl Schedule {
     /// A schedule that has not looked into its target yet.
-    #[must_use]
-    pub fn new(config: &BackupConfig) -> Self {
+    pub(super) fn new(config: &BackupConfig) -> Self {
         let known = Known { saved: Timestamp::now(), has_backup: false, failures: 0 };
         Self {
             config: config.clone(),
@@ -72,7 +71,7 @@ impl Schedule {
     }
 
     /// Adds the metrics to a page.
-    pub fn show(&self, page: &mut Page) {
+    pub(super) fn show(&self, page: &mut Page) {
         let Known { saved, has_backup, failures } = *self.known.lock();
         page.add("etcdd_backup_age_seconds", &[], age(saved).as_secs_f64());
         let is_broken = self.target.lock().is_broken(self.began.elapsed());
@@ -83,7 +82,7 @@ impl Schedule {
     }
 
     /// Runs until it is dropped. The services must act as `root`.
-    pub async fn run(self, pilot: Pilot, services: Services) {
+    pub(super) async fn run(self, pilot: Pilot, services: Services) {
         let (mut leading, retry) =
             (pilot.handle.watch_leading(), RETRY_MAX.min(self.config.interval));
         loop {
@@ -138,8 +137,6 @@ impl Schedule {
 
     /// Returns the time until the next backup; `None` if it is overdue.
     async fn round(&self, pilot: &Pilot, services: Services) -> Result<Option<Duration>, String> {
-        let scratch = pilot.config.data_dir.join("member/backup");
-        let store = open(&self.config)?.with_scratch(scratch.clone());
         let newest = newest(&self.config).await?;
         if newest.is_none() {
             self.check_unused(pilot)?;
@@ -154,7 +151,8 @@ impl Schedule {
         if due_in.is_some() && !scheduled.is_damaged || !is_in_charge(pilot).await {
             return Ok(due_in);
         }
-        clear(&scratch)?;
+        let scratch = self.scratch(pilot)?;
+        let store = open(&self.config)?.with_scratch(scratch.clone());
         let saved = match self.check_space(pilot, &scratch) {
             Ok(()) => self.save(pilot, &store, &Client::over(services), scheduled).await,
             Err(error) if is_directory(&self.config) => Err(error),
@@ -287,6 +285,18 @@ impl Schedule {
         pilot.handle.note(&Incident::Backup(what.to_owned()), why);
     }
 
+    /// An empty directory for temporary files.
+    fn scratch(&self, pilot: &Pilot) -> Result<PathBuf, String> {
+        let usual = pilot.config.data_dir.join("member/backup");
+        clear(&usual)?;
+        let Some(spill) = &pilot.config.cluster.autopilot.backup_spill_dir else {
+            return Ok(usual);
+        };
+        let spill = spill.join(format!("etcdd-backup-{}", pilot.handle.identity().node));
+        clear(&spill)?;
+        Ok(if self.check_space(pilot, &usual).is_ok() { usual } else { spill })
+    }
+
     /// A backup must not take the space that the member needs for its clients.
     fn check_space(&self, pilot: &Pilot, scratch: &Path) -> Result<(), String> {
         let disk = rustix::fs::statvfs(scratch).map_err(|error| error.to_string())?;
@@ -298,14 +308,18 @@ impl Schedule {
         // A snapshot is not compressed, and its pages are not full.
         let copy = pilot.handle.peek(|state| state.size()) * 2;
         let needed = SpaceLimits::of(total).ample + copy * if is_elsewhere { 1 } else { 2 };
-        let why =
-            || format!("the data directory has {free} free bytes, and a backup needs {needed}");
+        let why = || {
+            let place = scratch.display();
+            format!(
+                "{place} has {free} free bytes, and a backup needs {needed}; see --backup-spill-dir"
+            )
+        };
         (free >= needed).then_some(()).ok_or_else(why)
     }
 }
 
 /// Whether this cluster has saved the backup.
-fn is_own(pilot: &Pilot, backup: &Manifest) -> bool {
+pub(super) fn is_own(pilot: &Pilot, backup: &Manifest) -> bool {
     match pilot.timeline_report().timeline.compare(backup.timeline()) {
         TimelineRelation::Unknown => {
             backup.history() == pilot.cluster().0.history
@@ -319,7 +333,8 @@ fn is_own(pilot: &Pilot, backup: &Manifest) -> bool {
 /// first, because they have the keys of the authorities.
 async fn is_in_charge(pilot: &Pilot) -> bool {
     let (leading, question) = (pilot.handle.leading(), Question::Candidacy(()));
-    let Some(leader) = leading.leadership.leader.filter(|_| !leading.ready) else {
+    let is_shared = pilot.cluster().0.settings.contains_key("backup-target");
+    let Some(leader) = leading.leadership.leader.filter(|_| !leading.ready && !is_shared) else {
         return leading.ready;
     };
     let saves = |answer: &Answer| match answer {

@@ -1,10 +1,12 @@
 //! What the autopilot needs from a running member. This is not a part of the released API.
 
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use proto::autopilotpb::Registry;
 use state::{Level, Member, Members, Refusal};
 use tokio::sync::watch;
+use tracing::warn;
 use units::NodeId;
 use upkeep::Incident;
 use upkeep::question::{Answer, Question};
@@ -15,6 +17,9 @@ use crate::error::Error;
 /// How often a change of the registry is tried. Each failure means that another change has
 /// succeeded, so this many machines can join at the same moment.
 const ATTEMPTS_MAX: usize = 32;
+
+/// Short-lived users must not fill the registry.
+const REVOKED_USERS_MAX: usize = 500;
 
 #[doc(hidden)]
 impl Handle {
@@ -45,6 +50,33 @@ impl Handle {
         Err(Error::TooManyRequests)
     }
 
+    /// Whether certificates that the registry does not list can be revoked. A restore loses
+    /// records, and a drill issues certificates with the same CA.
+    #[must_use]
+    pub fn can_revoke_unlisted(&self) -> bool {
+        self.peek(|it| !it.registry().machines.is_empty() && it.level >= Level::SHARED_SETTINGS)
+    }
+
+    /// Revokes those certificates of a user.
+    pub async fn revoke_unlisted(&self, user: &str) -> Result<(), Error> {
+        // No common name is longer.
+        if !self.can_revoke_unlisted() || !(1..=64).contains(&user.len()) {
+            return Ok(());
+        }
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        let changed = self.change_registry(|registry, _| {
+            let users = &mut registry.revoked_users;
+            users.entry(user.to_owned()).and_modify(|time| *time = now.max(*time)).or_insert(now);
+            let oldest = users.iter().min_by_key(|(_, time)| **time).map(|(name, _)| name.clone());
+            if let Some(oldest) = oldest.filter(|_| users.len() > REVOKED_USERS_MAX) {
+                warn!("user-name" = oldest, "forgetting that unlisted certificates are revoked");
+                users.remove(&oldest);
+            }
+            Ok(())
+        });
+        changed.await?
+    }
+
     /// Stops the member after a short while, because a peer has proven its removal.
     pub fn accept_removal(&self) {
         self.0.shutdown.stop_removed();
@@ -55,7 +87,8 @@ impl Handle {
         self.0.members.add_spare(learner).await
     }
 
-    /// Reports each change of the members, the registry and the timeline.
+    /// Reports each change of the members, the registry and the timeline, and when authentication
+    /// is enabled or disabled.
     #[must_use]
     pub fn watch_cluster(&self) -> watch::Receiver<()> {
         self.0.latest.cluster_changed.subscribe()

@@ -75,7 +75,8 @@ async fn propose(requests: &Requests, (command, by_leader_of): OwnProposal) {
         .leases
         .expired
         .add(u64::from(matches!(Operation::of(&command), Operation::Revoke(_))));
-    let compaction = AutoCompaction::begin(&command, &requests.config.state);
+    let config = requests.config.state.or_shared(requests.latest.published().registry());
+    let compaction = AutoCompaction::begin(&command, &config);
     let proposer = by_leader_of.map_or(Proposer::AnyLeader, Proposer::LeaderOf);
     let outcome = requests.propose(*command, Urgency::Urgent, proposer).await;
     if let Some(compaction) = compaction {

@@ -98,7 +98,8 @@ impl Foundation {
         effects.peers.connect(transport, peers);
         // This comes after `connect`, because `connect` replaces all peers.
         effects.peers.update(&self.latest.published());
-        log_lines::starting(&self.latest, self.config.state.quota_bytes);
+        let effective = self.config.state.or_shared(self.latest.published().registry());
+        log_lines::starting(&self.latest, effective.quota_bytes);
 
         let threads = Threads::start(&effects, space);
         let registration = self.spawn_proposers(&effects, &upkeep.requests, proposals);

@@ -392,7 +392,9 @@ impl Effects {
         applied.managed.iter().for_each(log_lines::accounts::log);
         log_lines::refusals::log(entries, applied, took);
         applied.doubts.iter().for_each(|doubt| self.note_doubt(doubt));
-        log_lines::space(applied, config.quota_bytes);
+        log_lines::space(applied, || {
+            config.or_shared(self.latest.published().registry()).quota_bytes
+        });
         self.metrics.applied(&applied.tally, took);
         if took > self.config.slow_apply {
             self.metrics.slow_applies.add(1);

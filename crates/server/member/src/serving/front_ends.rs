@@ -52,12 +52,17 @@ impl FrontEnds {
         // The gateway and the console make gRPC calls, even if the port does not offer them.
         #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
         let calls = grpc::Grpc::new(api.services(), options);
+        #[cfg(feature = "front-gateway")]
+        let gateway = match gateway::Gateway::new(calls.clone()) {
+            gateway if access.refuses_other_origins => gateway.with_certificate_logins(),
+            gateway => gateway,
+        };
         #[cfg(feature = "front-grpc")]
         let port = Port::new(calls.clone(), access);
         #[cfg(not(feature = "front-grpc"))]
         let port = Port::new(port::NoCalls, access);
         #[cfg(feature = "front-gateway")]
-        let port = if has_gateway { port.with(gateway::Gateway::new(calls.clone())) } else { port };
+        let port = if has_gateway { port.with(gateway) } else { port };
         #[cfg(feature = "front-console")]
         let console = console.map(|settings| (settings, calls.clone()));
         #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]

@@ -51,6 +51,8 @@ pub(super) fn api_of(
     let api = if config.cluster.serves_as_learner() { api.with_serving_learner() } else { api };
     let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };
     let api = if config.cluster.divert_clients { api.with_diversion() } else { api };
+    let has_own_ca = settings.machine_dir.is_some();
+    let api = if has_own_ca { api.with_own_ca() } else { api };
     let settings = config.shared_settings();
     let api = api.with_metrics(move |page| {
         for (name, value) in &settings {
@@ -66,12 +68,14 @@ pub(super) fn api_of(
     options.tracers.clone_from(&diagnostics.tracers);
     options.hooks = api.hooks();
     let http = &config.http;
-    let access = Access::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
+    let mut access = Access::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
+    access.refuses_other_origins = has_own_ca;
     let (has_gateway, has_v2) = (http.enable_grpc_gateway, config.cluster.enable_v2);
     let console = config.cluster.enable_console.then(|| ConsoleSettings {
         name: config.name.clone(),
-        asks_for_certificates: config.client_tls.asks_clients
-            || config.client_tls.trusted.is_some(),
+        asks_for_certificates: (config.client_tls.asks_clients
+            || config.client_tls.trusted.is_some())
+            && !config.cluster.client_cert_optional,
         client_urls: config.advertise_client_urls.to_strings(),
         host_whitelist: http.host_whitelist.iter().cloned().collect(),
     });

@@ -4,16 +4,20 @@ use std::collections::BTreeMap;
 
 use go::{format_duration, parse_bool, parse_duration};
 
-use super::words::{restart, shell_word};
+use super::words::{reconfigure, shell_word};
 use crate::doctor::evidence::Evidence;
 use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::doctor::survey::{Implementation, Member};
 use crate::inspect::escape;
 
 /// The flags that should be equal on all members.
-const SHARED: [&str; 9] = [
+const SHARED: [&str; 14] = [
     "auto-compaction-mode",
     "auto-compaction-retention",
+    "backup-encrypt-to",
+    "backup-interval",
+    "backup-keep-for",
+    "backup-target",
     "election-timeout",
     "heartbeat-interval",
     "max-learners",
@@ -21,7 +25,11 @@ const SHARED: [&str; 9] = [
     "max-txn-ops",
     "pre-vote",
     "quota-backend-bytes",
+    "tls-san",
 ];
+
+/// Stands for an empty value.
+const UNSET: &str = "no value";
 
 /// Members, by a value that they have in common.
 #[derive(Default)]
@@ -80,14 +88,28 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
 fn setting(evidence: &Evidence, name: &str) -> Option<Finding> {
     let mut groups = Groups::default();
     for member in &evidence.now.members {
-        if let Some(value) = evidence.setting(member, name) {
+        // Release 0.1.3 shows these only on its command line, where they have another form.
+        let shown = |name: &str| member.metrics.as_ref()?.setting(name);
+        let value = match name {
+            "backup-target" | "tls-san" => shown(name).map(str::to_owned),
+            _ if name.starts_with("backup-") => {
+                shown(name).filter(|_| shown("backup-target") != Some("")).map(str::to_owned)
+            }
+            _ => evidence.setting(member, name),
+        };
+        if let Some(value) = value {
             groups.add(normalized(evidence, member, name, value), member);
         }
     }
     let finding = groups.finding(Check::SettingsDiffer, &format!("--{name} differs"))?;
-    let value = shell_word(&escape(groups.majority().unwrap_or("VALUE").as_bytes()));
-    let command = restart(&evidence.now, &format!("--{name}={value}"));
-    Some(finding.mend("restart the members with the same value, one at a time", command))
+    let usual = groups.majority().filter(|value| *value != UNSET && !value.starts_with("sha256:"));
+    let value = shell_word(&escape(usual.unwrap_or("VALUE").as_bytes()));
+    let command = reconfigure(&evidence.now, &format!("--{name}={value}"));
+    let advice = match command.starts_with("etcdctl") {
+        true => "set one value for all members; `etcdctl config get` shows theirs",
+        false => "restart the members with the same value, one at a time",
+    };
+    Some(finding.mend(advice, command))
 }
 
 /// One spelling for values that mean the same.
@@ -100,6 +122,7 @@ fn normalized(evidence: &Evidence, member: &Member, name: &str, value: String) -
             let period = parse_duration(&value).or_else(|_| parse_duration(&format!("{value}h")));
             period.map_or(value, format_duration)
         }
+        _ if value.is_empty() => UNSET.to_owned(),
         "pre-vote" => parse_bool(&value).map_or(value, |is_on| is_on.to_string()),
         _ => value,
     }

@@ -24,6 +24,13 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
     for certificates in &evidence.certificates {
         expiry(now, certificates, &options.thresholds, report);
     }
+    // A member's certificate that the handshake has shown needs no second finding.
+    let has_seen = report
+        .findings
+        .iter()
+        .any(|it| it.id == Check::CertificateExpiry && !it.members.is_empty());
+    let kinds = ["ca", "member", "user"].into_iter().filter(|kind| *kind != "member" || !has_seen);
+    report.findings.extend(kinds.filter_map(|kind| expiring(now, kind)));
     match &evidence.has_auth {
         Ok(true) => {}
         Ok(false) => report.findings.push(auth_disabled(evidence)),
@@ -95,7 +102,11 @@ fn expiry(now: &Survey, certificates: &Certificates, thresholds: &Thresholds, re
     let advice = "have a new one issued, and replace the files; new connections use it at once";
     let command = "openssl x509 -req -in REQUEST -CA CA -CAkey CA_KEY -copy_extensions copy \
                    -days 365 -out CERTIFICATE";
+    let is_ca = *is_trusted || expiries[0].1 != *end_ms;
     report.findings.push(match life {
+        _ if is_ca && issued_life(now, certificates).is_some() => {
+            finding.mend("rotate the CAs", "etcdctl ca start --help")
+        }
         Some(_) if is_of_machine => finding.mend(
             "its member should have renewed it; check that the member runs, and read its log",
             "etcdctl autopilot status",
@@ -106,6 +117,51 @@ fn expiry(now: &Survey, certificates: &Certificates, thresholds: &Thresholds, re
         }
         None => finding.mend(advice, command),
     });
+}
+
+/// The certificates that members report. Most of them are not visible in a handshake.
+fn expiring(now: &Survey, kind: &str) -> Option<Finding> {
+    let (mut members, mut lines, mut severity) = (Vec::new(), Vec::new(), Severity::Warning);
+    for (member, page) in now.measured() {
+        let value = |name: &str| page.labeled(name, "kind", kind);
+        let Some(count) = value("etcdd_certificates_expiring").filter(|it| *it > 0.0) else {
+            continue;
+        };
+        let left_s =
+            value("etcdd_certificate_expiry_timestamp_seconds")? - now.time_ms as f64 / 1e3;
+        let when = if left_s < 0.0 {
+            format!("expired {} ago", span(-left_s))
+        } else {
+            format!("expires in {}", span(left_s))
+        };
+        if left_s < 0.0 && kind == "member" {
+            severity = Severity::Critical;
+        }
+        lines.push(format!("{} reports {count}, and the first {when}", member.label()));
+        members.push(member);
+    }
+    let has_own_ca = members.first()?.metrics.as_ref()?.setting("certificate-life").is_some();
+    let (advice, command) = match kind {
+        "user" => (
+            "renew each with `etcdctl cert issue USER --renew`, or revoke it",
+            "etcdctl cert list --all",
+        ),
+        "ca" if has_own_ca => ("rotate the CAs", "etcdctl ca start --help"),
+        _ if has_own_ca => {
+            ("members renew their own, so read their logs", "etcdctl autopilot status")
+        }
+        _ => (
+            "replace the files of the client and peer TLS flags",
+            "openssl x509 -noout -enddate -in FILE",
+        ),
+    };
+    let summary = format!("{} certificates are expiring", kind.replace("ca", "CA"));
+    Some(
+        Finding::new(Check::CertificateExpiry, severity, summary)
+            .of(members)
+            .because(lines)
+            .mend(advice, command),
+    )
 }
 
 /// The life of the certificates of machines, if the cluster issues them itself.

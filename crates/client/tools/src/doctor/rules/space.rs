@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use go::format_size;
 
-use super::words::{counted, endpoints, label, restart, shell_word, span};
+use super::words::{counted, endpoints, label, reconfigure, shell_word, span};
 use crate::doctor::evidence::{Evidence, PrefixSize};
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
@@ -82,8 +82,8 @@ fn no_space_remedy(evidence: &Evidence) -> (String, String) {
     });
     if is_filled_by_history {
         let advice = format!(
-            "history fills the quota, so discard it for good; to keep it, restart one member at a \
-             time as `{}`, and run `{DISARM}`",
+            "history fills the quota, so discard it for good; to keep it, change one member at a \
+             time with `{}`, and run `{DISARM}`",
             raise_quota(now)
         );
         return (advice, compaction);
@@ -235,11 +235,12 @@ fn history(evidence: &Evidence, thresholds: &Thresholds, report: &mut Report) {
     };
     let summary = format!("{kept} revisions are kept, and no member compacts them");
     let advice = format!(
-        "restart the members, one at a time, with the period that clients need; or discard old \
+        "give the members the period that clients need, one at a time; or discard old \
          history for good at once with `etcdctl compaction {}`",
         sparing_revision(now)
     );
-    let command = restart(now, "--auto-compaction-mode=periodic --auto-compaction-retention=1h");
+    let command =
+        reconfigure(now, "--auto-compaction-mode=periodic --auto-compaction-retention=1h");
     let finding = Finding::new(Check::HistoryUncompacted, Severity::Warning, summary)
         .because([format!("the newest revision is {newest}, and {last}")]);
     report.findings.push(finding.mend(advice, command));
@@ -300,7 +301,7 @@ fn sparing_revision(now: &Survey) -> u64 {
 fn raise_quota(now: &Survey) -> String {
     let largest = now.up().filter_map(|(_, status)| status.quota_bytes).max();
     let bytes = largest.map_or("BYTES".to_owned(), |bytes| bytes.saturating_mul(2).to_string());
-    restart(now, &format!("--quota-backend-bytes={bytes}"))
+    reconfigure(now, &format!("--quota-backend-bytes={bytes}"))
 }
 
 /// The commands that free the space of the history. A second compaction at a revision would fail.

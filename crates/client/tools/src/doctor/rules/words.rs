@@ -28,6 +28,17 @@ pub(super) fn restart(survey: &Survey, flags: &str) -> String {
     format!("{} ... {flags}", if is_etcd { "etcd" } else { "etcdd" })
 }
 
+/// Like [`restart`], unless `etcdctl config set` can change these flags in this cluster.
+pub(super) fn reconfigure(survey: &Survey, flags: &str) -> String {
+    let is_live = ["--auto-compaction-", "--backup-", "--quota-", "--tls-san"]
+        .iter()
+        .any(|it| flags.starts_with(it));
+    match is_live && survey.measured().any(|(_, page)| page.setting("config-set").is_some()) {
+        true => format!("etcdctl config set {flags}").replace(" --", " "),
+        false => restart(survey, flags),
+    }
+}
+
 /// The command that asks these URLs. `--cluster` would need a quorum.
 pub(super) fn status_at<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
     format!("etcdctl endpoint status -w table {}", endpoints(urls))

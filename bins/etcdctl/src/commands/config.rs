@@ -1,0 +1,92 @@
+//! The commands of `config`. etcd's `etcdctl` does not have them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::autopilotpb::{ConfigResponse, ConfigSetRequest};
+use proto::message;
+
+use super::autopilot::{ask, show, tabulate};
+use crate::call::Call;
+use crate::commands::exact_name;
+use crate::failure::Failure;
+
+type Command = crate::command::Command<Call>;
+
+pub(crate) static COMMANDS: [Command; 3] = [
+    Command::new("get", "[name...]", "Shows the value that each member uses.", get),
+    Command::new(
+        "set",
+        "<name>=<value>...",
+        "Sets values for all members, if each running member accepts them.\n\n\
+         The names are those of flags: quota-backend-bytes, auto-compaction-mode,\n\
+         auto-compaction-retention, tls-san, backup-target, backup-interval, backup-keep-for and\n\
+         backup-encrypt-to. A list is replaced as a whole.",
+        set,
+    ),
+    Command::new("unset", "<name>...", "Lets each member use its own flag again.", unset),
+];
+
+fn get(call: &Call) -> Result<(), Failure> {
+    let response = ask(call, async |client| client.config_get(Default::default()).await)?;
+    print(call, &response, &words(call)?)
+}
+
+fn set(call: &Call) -> Result<(), Failure> {
+    let values: Option<BTreeMap<String, String>> = match &words(call)?[..] {
+        [] => None,
+        [name, value] if !name.contains('=') => Some([(name.clone(), value.clone())].into()),
+        pairs => pairs
+            .iter()
+            .map(|it| it.split_once('=').map(|(name, value)| (name.into(), value.into())))
+            .collect(),
+    };
+    let values =
+        values.ok_or_else(|| Failure::arguments("config set expects <name>=<value>..."))?;
+    change(call, message!(ConfigSetRequest { set: values }))
+}
+
+fn unset(call: &Call) -> Result<(), Failure> {
+    if call.arguments().is_empty() {
+        return Err(Failure::arguments("config unset expects <name>..."));
+    }
+    change(call, message!(ConfigSetRequest { unset: words(call)? }))
+}
+
+fn change(call: &Call, request: ConfigSetRequest) -> Result<(), Failure> {
+    let names = Vec::from_iter(request.set.keys().chain(&request.unset).cloned());
+    print(call, &ask(call, async |client| client.config_set(request).await)?, &names)?;
+    if names.iter().any(|name| name == "quota-backend-bytes")
+        && !ask(call, async |client| client.alarms().await)?.alarms.is_empty()
+    {
+        eprintln!("An alarm is active. If it is NOSPACE, `etcdctl alarm disarm` resumes writes.");
+    }
+    Ok(())
+}
+
+fn words(call: &Call) -> Result<Vec<String>, Failure> {
+    call.arguments().iter().map(|word| exact_name(word).map(str::to_owned)).collect()
+}
+
+/// Prints a row for each value of these settings, or of all.
+fn print(call: &Call, response: &ConfigResponse, names: &[String]) -> Result<(), Failure> {
+    let mut users = BTreeMap::<(&String, &String), Vec<&str>>::new();
+    for member in &response.members {
+        if !member.error.is_empty() {
+            eprintln!("Warning: member {}: {}", member.name, member.error);
+        }
+        member.settings.iter().for_each(|it| users.entry(it).or_default().push(&member.name));
+    }
+    let known = BTreeSet::from_iter(users.keys().map(|(name, _)| *name));
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        return Err(Failure::arguments(format!(
+            "{name:?} is not a shared setting; see `etcdctl config get`"
+        )));
+    }
+    users.retain(|(name, _), _| names.is_empty() || names.contains(name));
+    let rows = users.into_iter().map(|((name, value), members)| {
+        let source = if response.settings.get(name) == Some(value) { "cluster" } else { "member" };
+        [name.clone(), value.clone(), source.to_owned(), members.join(", ")]
+    });
+    let (table, json) = tabulate(["NAME", "VALUE", "SOURCE", "MEMBERS"], &Vec::from_iter(rows));
+    show(call, &table, &json)
+}

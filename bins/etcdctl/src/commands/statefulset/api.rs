@@ -1,0 +1,114 @@
+//! Requests to the API server of the Kubernetes cluster in which this program runs.
+
+use std::env;
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+use http::{Method, Request, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use tls::Connector;
+use tls::http1::Connection;
+use tokio::time::timeout;
+
+use crate::call::Call;
+use crate::failure::{Exit, Failure};
+
+/// Where Kubernetes mounts a pod's service account.
+const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// Kubernetes stores no larger object.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+/// How long a request may take. The job is retried after a failure.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The objects in this pod's namespace. A missing object is `None`.
+pub(super) struct KubernetesApi<'a> {
+    call: &'a Call,
+    namespace: String,
+}
+
+impl<'a> KubernetesApi<'a> {
+    pub(super) fn in_pod(call: &'a Call) -> Result<Self, Failure> {
+        if call.flags.string("statefulset").is_empty() || call.flags.strings("members").is_empty() {
+            return Err(Failure::arguments("this command needs --statefulset and --members"));
+        }
+        Ok(Self {
+            call,
+            namespace: pki::read(&Path::new(ACCOUNT).join("namespace"))?.trim().to_owned(),
+        })
+    }
+
+    pub(super) fn statefulset(
+        &self,
+        method: Method,
+        body: Option<Value>,
+    ) -> Result<Option<Value>, Failure> {
+        let (namespace, name) = (&self.namespace, self.call.flags.string("statefulset"));
+        self.request(
+            method,
+            &format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}"),
+            body,
+        )
+    }
+
+    pub(super) fn pod(
+        &self,
+        method: Method,
+        name: &str,
+        body: Option<Value>,
+    ) -> Result<Option<Value>, Failure> {
+        self.request(method, &format!("/api/v1/namespaces/{}/pods/{name}", self.namespace), body)
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<Option<Value>, Failure> {
+        let sent = self.call.wait(async { timeout(TIMEOUT, send(method, path, body)).await? })?;
+        sent.map_err(|error| {
+            Failure::new(
+                Exit::Error,
+                format!("{path}: {error}; to do without this API, set hook.guardQuorum=false"),
+            )
+        })
+    }
+}
+
+async fn send(
+    method: Method,
+    path: &str,
+    body: Option<Value>,
+) -> Result<Option<Value>, Box<dyn Error + Send + Sync>> {
+    let (host, port) =
+        (env::var("KUBERNETES_SERVICE_HOST")?, env::var("KUBERNETES_SERVICE_PORT")?.parse()?);
+    let account = Path::new(ACCOUNT);
+    let kind =
+        if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+    let request = Request::builder()
+        .method(method)
+        .uri(path)
+        .header(header::HOST, "kubernetes.default.svc")
+        .header(
+            header::AUTHORIZATION,
+            format!("Bearer {}", pki::read(&account.join("token"))?.trim()),
+        )
+        .header(header::CONTENT_TYPE, kind)
+        .body(body.map(|body| body.to_string()).unwrap_or_default())?;
+    let settings =
+        tls::Settings { trusted: Some(account.join("ca.crt")), ..tls::Settings::default() };
+    let stream = Connector::new(&settings, &[b"http/1.1"]).connect(&host, port).await?;
+    let response =
+        Connection::over(TokioIo::new(stream)).await?.exchange(request, RESPONSE_BYTES_MAX).await?;
+    match response.status() {
+        StatusCode::NOT_FOUND => Ok(None),
+        status if status.is_success() => Ok(Some(serde_json::from_slice(response.body())?)),
+        status => {
+            Err(format!("{status}: {}", String::from_utf8_lossy(response.body()).trim()).into())
+        }
+    }
+}

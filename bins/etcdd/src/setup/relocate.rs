@@ -1,0 +1,116 @@
+//! `etcdd move`: changes the address of a machine. Its member keeps its ID and its data.
+//!
+//! The cluster is changed first, and the machine's files follow. Each step can be repeated.
+
+use std::net::IpAddr;
+
+use autopilot::certificates;
+use autopilot::enrolment::{self, EnrolmentError, MoveStep};
+use cmdline::flags::{Flag, FlagType};
+use pki::{Credential, MachineDir};
+use tokio::time::Instant;
+use urls::Url;
+
+use super::join::patiently;
+use super::launch;
+use super::site::{self, MemberFlags, Site, say};
+
+pub(super) static FLAGS: [Flag; 6] = [
+    Flag::new("address", FlagType::String, "new IP address or name of this machine"),
+    site::DIR,
+    Flag::new(
+        "force",
+        FlagType::Bool,
+        "move a voter although the others have no quorum without it",
+    ),
+    Flag::new("port", FlagType::Int, "new port for clients; peers use the next one"),
+    site::START,
+    site::TIMEOUT,
+];
+
+pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
+    let (directory, deadline) = (&site.directory, Instant::now() + site.flags.duration("timeout"));
+    let (former, mut peers) = (directory.credential()?, directory.peers()?);
+    let moved = moved_credential(site, &former)?;
+    peers.retain(|url| url.as_str() != former.peer_url);
+    if is_loopback(&moved.host()?) && peers.iter().any(|url| !is_loopback(url.host())) {
+        return Err("the other machines cannot reach a loopback address".to_owned());
+    }
+    let flags = moved_flags(site.stored()?, &moved)?;
+    let config = site::parse(&flags)?;
+    if directory.can_sign() {
+        directory.keyring()?.check(&moved, &autopilot::profile(&config, &moved)?)?;
+    } else if site.flags.bool("force") {
+        return Err("--force is only for voters; move those first".to_owned());
+    }
+    let is_alone = peers.is_empty() || site.flags.bool("force");
+    let request = async |step: MoveStep| {
+        if is_alone {
+            return Ok(());
+        }
+        let attempt =
+            async || enrolment::request_move(directory, &site.data_dir, &peers, &moved, step).await;
+        patiently(deadline, attempt).await.map_err(|error| match error {
+            EnrolmentError::Unavailable(why) => format!(
+                "cannot move: {why}; if the others have no quorum without this voter, add --force"
+            ),
+            error => format!("cannot move: {error}"),
+        })
+    };
+    request(MoveStep::Check).await?;
+    launch::stop_unit(site)?;
+    let moving = async {
+        site::check_reachable(&moved).await?;
+        request(MoveStep::Commit).await
+    };
+    // A mistyped address must not leave the member stopped.
+    moving.await.or_else(|why| launch::resume_unit(site).and(Err(why)))?;
+
+    directory.set_peers(&Vec::from_iter(peers.iter().map(Url::to_string)))?;
+    directory.set_credential(Some(&moved))?;
+    // The member then records the move itself, when it has a leader.
+    directory.set(MachineDir::MOVING, is_alone.then_some(""))?;
+    let renewed =
+        patiently(deadline, async || certificates::renew_if_due(directory, &config).await);
+    renewed.await.map_err(|error| format!("{error}; repeat this command"))?;
+    site.write_configuration(&flags)?;
+    launch::verify_if_new(site)?;
+    let (name, url) = (moved.name, &flags["advertise-client-urls"]);
+    say(&format!("{name} has moved to {url}. Update the clients and load balancers that list it."))
+}
+
+fn moved_credential(site: &Site<'_>, former: &Credential) -> Result<Credential, String> {
+    let (flags, url) = (site.flags, site::url_of(former)?);
+    let port = if flags.given("port") { flags.int("port") } else { i64::from(url.port()) - 1 };
+    let host = match flags.string("address").trim_matches(['[', ']']) {
+        "" if flags.given("port") => url.host(),
+        "" => return Err("move needs --address or --port".to_owned()),
+        host => host,
+    };
+    Ok(Credential { peer_url: site::peer_url(host, port)?, ..former.clone() })
+}
+
+/// Keeps the URLs that an operator has added, such as that of a load balancer or for metrics.
+fn moved_flags(mut flags: MemberFlags, moved: &Credential) -> Result<MemberFlags, String> {
+    let peer_url = flags.get("initial-advertise-peer-urls").unwrap_or(&moved.peer_url).clone();
+    let former = Credential { peer_url, ..moved.clone() };
+    for ((name, old), (_, new)) in
+        site::address_flags(&former)?.into_iter().zip(site::address_flags(moved)?)
+    {
+        let list = flags.entry(name.to_owned()).or_insert(old.clone());
+        *list = Vec::from_iter(list.split(',').map(|url| if url == old { &*new } else { url }))
+            .join(",");
+    }
+    let [old, new] =
+        [former.host()?, moved.host()?].map(|host| format!("//{}:", site::bracketed(&host)));
+    for (_, list) in
+        flags.iter_mut().filter(|(name, _)| name.ends_with("-urls") && old != "//127.0.0.1:")
+    {
+        *list = list.replace(&old, &new);
+    }
+    Ok(flags)
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}

@@ -1,0 +1,162 @@
+//! What `etcdd init --restore` takes from the backups, and checks in them.
+
+use autopilot::{Heritage, backups};
+use backup::Manifest;
+use member::{BackupConfig, Config, RestoreConfig};
+use pki::Credential;
+use proto::autopilotpb::Registry;
+
+use super::launch::quoted;
+use super::site::{MemberFlags, Site, say};
+
+/// The backup that is restored.
+pub(super) struct Source {
+    pub(super) config: BackupConfig,
+    pub(super) backup: Manifest,
+    pub(super) newest: Manifest,
+    pub(super) restore: RestoreConfig,
+    /// From the newest backup that the key opens, so that an earlier point undoes no CA rotation.
+    pub(super) heritage: Option<Heritage>,
+}
+
+/// Finds the backup to restore, and tries the key. Without a restore, there must be no backup.
+pub(super) async fn examine_backups(
+    site: &Site<'_>,
+    config: &Config,
+    target: &str,
+) -> Result<Option<Source>, String> {
+    let Some(mut config) = config.cluster.autopilot.backups.clone() else {
+        return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
+    };
+    if config.target != target && !site.has_data() && backups::has_any(&config).await? {
+        let advice = match target {
+            "" => "continue from them with --restore, or choose another target",
+            _ => {
+                "the restored cluster cannot continue them; compare both with `etcdctl backup \
+                  list`, and name the restored or an empty target in `-- --backup-target=TARGET`"
+            }
+        };
+        return Err(format!("{} has backups; {advice}", config.target));
+    }
+    if target.is_empty() {
+        return Ok(None);
+    }
+    let continues_source = config.target == target;
+    let identity_file = Some(site.flags.string("identity-file")).filter(|path| !path.is_empty());
+    (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
+    config.saves = false;
+    let store = backups::open_to_restore(&config)?;
+    let (flags, mut restore) = (site.flags, RestoreConfig::default());
+    [restore.number, restore.revision] =
+        ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
+    restore.time = flags.given("time").then(|| flags.string("time").to_owned());
+    (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
+    let point = backups::restore_point(&restore)?;
+    let backup = backup::select(&store, point).await?;
+    // The source's cluster may add a backup meanwhile.
+    (restore.number, restore.time) = (Some(backup.number.cast_signed()), None);
+    let newest = backup::newest_readable(&store).await?.unwrap_or_else(|| backup.clone());
+    // The command may be left over in a container's configuration.
+    if continues_source && !site.has_data() && backups::is_repeated(&backup, point, &newest) {
+        return Err(format!(
+            "{target} has later backups, which may be of a cluster that was restored before from \
+             this point; to keep their writes, omit --time, --rev and --number; to discard them, \
+             name an empty target in `-- --backup-target=TARGET`"
+        ));
+    }
+    let sealed = store
+        .authorities(&newest)
+        .into_iter()
+        .chain([store.authorities(&backup)?])
+        .find(|text| !text.is_empty());
+    let heritage = sealed.as_deref().map(serde_json::from_str).transpose();
+    let heritage = heritage.map_err(|_| "the authorities in the backup are malformed")?;
+    Ok(Some(Source { config, backup, newest, restore, heritage }))
+}
+
+/// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
+pub(super) fn check_takeover(
+    site: &Site<'_>,
+    source: &Source,
+    own: &Credential,
+) -> Result<(), String> {
+    let is_former = site.configuration().exists()
+        || source.heritage.iter().any(|it| it.peers.contains(&own.peer_url));
+    if is_former || site.given.contains_key("backup-target") {
+        return Ok(());
+    }
+    Err(format!(
+        "this is a new machine, so the saved cluster may still run; if that is lost, add `-- \
+         --backup-target={}` to continue its backups; for a rehearsal, name another target",
+        quoted(&source.config.target)?
+    ))
+}
+
+/// Lets only one machine restore a backup. Each one would found a cluster of its own.
+pub(super) async fn reserve(
+    config: &Config,
+    source: &Source,
+    own: &Credential,
+) -> Result<(), String> {
+    let store = backups::open(config.cluster.autopilot.backups.as_ref().unwrap_or(&source.config))?;
+    match store.reserve_restore(&source.newest, &own.peer_url).await {
+        Ok(None) => Ok(()),
+        Ok(Some((first, file))) => Err(format!(
+            "{first} restores this backup, and only one machine may; run `etcdd join` here, or \
+             delete {file} if that machine is gone for good"
+        )),
+        // A target that is full or read-only must not prevent a restore.
+        Err(error) => say(&format!("Make sure that no other machine restores: {error}")),
+    }
+}
+
+/// Gives a restored registry the newest flags, recipients and revocations. Returns its settings.
+pub(super) fn update_registry(
+    site: &Site<'_>,
+    source: &Source,
+    config: &Config,
+    registry: &mut Registry,
+) -> MemberFlags {
+    let (Source { backup, newest, heritage, .. }, mut settings) =
+        (source, registry.settings.clone());
+    // This fences the members of an earlier restore, whose timeline is no ancestor.
+    newest.history().clone_into(&mut registry.restored_from);
+    match heritage.as_ref().and_then(|it| it.configuration.clone()) {
+        Some(current) => (registry.flags, settings) = current,
+        None if backup.number != newest.number => settings.extend(site.directory.cache().settings),
+        None => {}
+    }
+    heritage.iter().for_each(|heritage| heritage.revoke_in(registry));
+    if backup.number != newest.number {
+        registry.tokens.clear();
+    }
+    // The key of an earlier backup may have been retired since.
+    if let Some(backup) = [newest, backup].iter().find(|it| !it.recipients().is_empty()) {
+        let recipients = backup.recipients().join(",");
+        settings.entry("backup-encrypt-to".into()).and_modify(|it| it.clone_from(&recipients));
+        registry.flags.insert("backup-encrypt-to".into(), recipients);
+    }
+    for (name, value) in config.live_settings() {
+        let is_given = |it: &String| {
+            *it == name || [it, &name].iter().all(|it| it.starts_with("auto-compaction-"))
+        };
+        let is_replaced = match &*name {
+            // Former machines have the former target in their flags.
+            "backup-target" => settings.get(&name).or(registry.flags.get(&name)) != Some(&value),
+            _ => settings.contains_key(&name) && site.given.keys().any(is_given),
+        };
+        if is_replaced {
+            settings.insert(name, value);
+        }
+    }
+    settings
+}
+
+pub(super) fn report_consequences(source: &Source) -> Result<(), String> {
+    say("Former machines may have newer data. Before one joins, stop its member, and move its \
+         data directory away.")?;
+    if source.backup.number != source.newest.number {
+        say("Warning: later revocations, and changes to users and roles, may be undone.")?;
+    }
+    Ok(())
+}

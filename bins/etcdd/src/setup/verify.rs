@@ -1,0 +1,123 @@
+//! `etcdd verify`: checks what the member needs, as the user that it runs as.
+
+use std::ffi::CString;
+use std::fs;
+use std::path::Path;
+
+use client::{Client, Consistency};
+use cmdline::flags::Parsed;
+use member::Config;
+use nix::unistd::{User, initgroups, setgid, setuid};
+use pki::MachineDir;
+use tls::{Acceptor, Connector};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::launch;
+use super::site::{self, Site, say};
+
+const PROTOCOL: &[u8] = b"etcdd-verify";
+
+pub(super) fn run(flags: &Parsed) -> Result<(), String> {
+    let site = Site::existing(flags)?;
+    let user = launch::service_user(&site)?;
+    user.iter().try_for_each(switch_to)?;
+    let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
+    let who = user.map(|user| format!(" as the user {}", user.name)).unwrap_or_default();
+    say(runtime
+        .block_on(check(&site))
+        .map_err(|why| format!("the member cannot work{who}: {why}"))?)
+}
+
+fn switch_to(user: &User) -> Result<(), String> {
+    let name = CString::new(&*user.name).map_err(|error| error.to_string())?;
+    let switched =
+        initgroups(&name, user.gid).and_then(|()| setgid(user.gid)).and_then(|()| setuid(user.uid));
+    switched.map_err(|error| format!("cannot become the user {}: {error}", user.name))
+}
+
+async fn check(site: &Site<'_>) -> Result<&'static str, String> {
+    let (directory, config) = (&site.directory, config_of(site)?);
+    for path in [&directory.0, &config.data_dir].into_iter().chain(&config.wal_dir) {
+        check_writable(path)?;
+    }
+    let (root, credential) = (directory.file(MachineDir::ROOT), directory.credential()?);
+    for (_, key) in config.auth_token.split(',').filter_map(|it| it.split_once("-key=")) {
+        fs::File::open(key).map_err(|error| format!("--auth-token needs {key}: {error}"))?;
+    }
+    // A request would only time out.
+    if directory.ca_state()?.has_expired() {
+        return Err("its CA has expired; pass a new one to `etcdd init --authority-cert`".into());
+    }
+    let as_root = tls::Settings {
+        own: Some(tls::Pair { certificate: root.clone(), key: root }),
+        trusted: Some(directory.file(MachineDir::AUTHORITY)),
+        ..tls::Settings::default()
+    };
+    let Ok(listeners) = site::bind(&credential) else {
+        let options = client::Options {
+            tls: Some(as_root),
+            ..client::Options::new(config.advertise_client_urls.to_strings())
+        };
+        let listed = async { Client::new(options)?.members(Consistency::Linearizable).await };
+        listed
+            .await
+            .map_err(|error| format!("its ports are in use, but a request fails: {error}"))?;
+        return Ok("The member serves clients over TLS.");
+    };
+    let sides =
+        [("client", &config.client_tls, &as_root), ("peer", &config.peer_tls, &config.peer_tls)];
+    for (listener, (side, server, client)) in listeners.into_iter().zip(sides) {
+        let done = handshake(listener, &credential.host()?, server, client).await;
+        done.map_err(|why| format!("a TLS connection to the {side} port fails: {why}"))?;
+    }
+    Ok("The directories and certificates work. The member is not running.")
+}
+
+/// The configuration as the member reads it, which ignores unknown variables.
+fn config_of(site: &Site<'_>) -> Result<Config, String> {
+    let variables = pki::read_variables(&site.configuration())?;
+    match config::parse([], variables).map_err(|error| error.to_string())? {
+        config::Invocation::Run(settings) => {
+            Config::from_settings(&settings).map_err(|error| error.to_string())
+        }
+        _ => unreachable!("only arguments ask for the help or the version"),
+    }
+}
+
+fn check_writable(directory: &Path) -> Result<(), String> {
+    let probe = directory.join(".write-test");
+    let written = fs::write(&probe, "").and_then(|()| fs::remove_file(&probe));
+    written.map_err(|error| {
+        format!("cannot write to {}: {error}; check its parents, too", directory.display())
+    })
+}
+
+/// Takes the member's place at its address for one connection.
+async fn handshake(
+    listener: std::net::TcpListener,
+    host: &str,
+    server: &tls::Settings,
+    client: &tls::Settings,
+) -> Result<(), Box<dyn std::error::Error>> {
+    listener.set_nonblocking(true)?;
+    let (listener, acceptor) =
+        (tokio::net::TcpListener::from_std(listener)?, Acceptor::new(server, &[PROTOCOL]));
+    acceptor.config()?;
+    let (connector, port) = (Connector::new(client, &[PROTOCOL]), listener.local_addr()?.port());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(async move {
+        // Other machines and clients may connect, too. They offer another protocol.
+        while let Ok((stream, _)) = listener.accept().await {
+            let acceptor = acceptor.clone();
+            tokio::spawn(
+                async move { acceptor.accept(stream, None).await.ok()?.shutdown().await.ok() },
+            );
+        }
+    });
+    // With TLS 1.3, a read shows whether the server has accepted the client's certificate.
+    let connecting = async { connector.connect(host, port).await?.read(&mut [0]).await };
+    timeout(tls::HANDSHAKE_TIMEOUT, connecting).await??;
+    Ok(())
+}

@@ -1,0 +1,220 @@
+//! A cluster's CAs with their keys, and the certificates that they issue to machines.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use urls::Url;
+
+use crate::authority::{Authority, Key, Purpose, Subject};
+use crate::bundle;
+use crate::ca_state::{CaPair, CaState};
+use crate::error::Error;
+use crate::token::{hash, new_secret, serial_of, serial_prefix};
+
+/// The SANs that each machine gets, unless its CA has name constraints.
+pub(crate) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
+/// How the name of a generated client CA begins.
+const CLIENT_CA_NAME: &str = "etcdd clients";
+
+/// The CAs of a cluster, and the private keys that a voter has for them.
+#[derive(Clone, Deserialize, Serialize)]
+pub struct Keyring {
+    /// The certificates.
+    pub state: CaState,
+    /// The keys of client CAs and of peer CAs, in PEM.
+    pub(crate) keys: [String; 2],
+}
+
+/// What a machine's certificates must have besides its name and address.
+#[derive(Clone)]
+pub struct CertificateProfile {
+    /// For how long they are valid.
+    pub life: Duration,
+    /// Further SANs of the server certificate, in canonical form.
+    pub sans: BTreeSet<String>,
+    /// Whether each renewal has a new serial number. Release 0.1.3 could not revoke those.
+    pub has_unique_serials: bool,
+}
+
+/// With this, a machine gets certificates for as long as it belongs to the cluster.
+#[derive(Clone, Deserialize, Serialize)]
+pub struct Credential {
+    /// The cluster stores only its hash.
+    pub secret: String,
+    /// The name of its member.
+    pub name: String,
+    /// The peer URL of its member.
+    pub peer_url: String,
+}
+
+/// Both authorities of a cluster.
+#[derive(Clone, Deserialize, Serialize)]
+pub struct Authorities {
+    /// It signs for clients, and for the servers that they use.
+    pub clients: Authority,
+    /// It signs only for members, so a client's certificate is never a peer's.
+    pub peers: Authority,
+}
+
+/// The new keys of a machine's certificates.
+pub struct MachineKeys(pub(crate) [Key; 3]);
+
+/// Their public keys.
+#[derive(Deserialize, Serialize)]
+pub struct PublicKeys([Vec<u8>; 3]);
+
+/// What a machine gets from the authorities, in PEM.
+#[derive(Deserialize, Serialize)]
+pub struct Issued {
+    pub(crate) certificates: [String; 3],
+    authorities: [String; 2],
+    pub(crate) keys: Option<[String; 2]>,
+    /// Release 0.1.3 does not send this.
+    state: Option<CaState>,
+}
+
+impl MachineKeys {
+    /// New keys.
+    pub fn generate() -> Result<Self, Error> {
+        Ok(Self([Key::generate()?, Key::generate()?, Key::generate()?]))
+    }
+
+    /// What the authorities sign.
+    #[must_use]
+    pub fn public(&self) -> PublicKeys {
+        PublicKeys(self.0.each_ref().map(Key::public))
+    }
+}
+
+impl Credential {
+    /// The host of the peer URL.
+    pub fn host(&self) -> Result<String, Error> {
+        let url = self.peer_url.parse::<Url>().map_err(|error| Error(error.to_string()))?;
+        Ok(url.host().to_owned())
+    }
+}
+
+impl Authorities {
+    /// A new peer CA, with this client CA or a new one.
+    pub fn generate(clients: Option<Authority>) -> Result<Self, Error> {
+        let clients = clients.map_or_else(|| Authority::generate(CLIENT_CA_NAME), Ok)?;
+        Ok(Self { clients, peers: Authority::generate("etcdd peers")? })
+    }
+}
+
+impl From<Authorities> for Keyring {
+    fn from(Authorities { clients, peers }: Authorities) -> Self {
+        // A backup of release 0.1.3 has the whole `ca.crt`, which can contain unrelated CAs.
+        let chain = |ca: &Authority| {
+            Authority::adopt(&ca.certificate, &ca.key)
+                .map_or_else(|_| ca.certificate.clone(), |it| it.certificate)
+        };
+        let state = CaState { current: [&clients, &peers].map(chain), ..CaState::default() };
+        Self { state, keys: [clients.key, peers.key] }
+    }
+}
+
+impl Keyring {
+    /// A pair of the state's CAs with their keys.
+    pub fn signers(&self, pair: &CaPair) -> Result<Authorities, Error> {
+        let signer = |at: usize| {
+            let own = bundle::parse(&pair[at]).into_iter().next();
+            let fits = |key: &String| own.as_ref().is_some_and(|it| Key::of(it, key).is_some());
+            let key = bundle::keys(&self.keys[at]).into_iter().find(fits);
+            let key = key.ok_or_else(|| Error("this machine lacks the key of a CA".to_owned()))?;
+            Ok::<_, Error>(Authority { certificate: pair[at].clone(), key })
+        };
+        Ok(Authorities { clients: signer(0)?, peers: signer(1)? })
+    }
+
+    /// The same with another client CA, at once. This ends a rotation.
+    pub fn with_client_ca(self, clients: Authority) -> Result<Self, Error> {
+        let peers = self.signers(self.state.for_machines())?.peers;
+        let mut replaced = Self::from(Authorities { clients, peers });
+        if self.state.retired_bundle().contains(&bundle::first(&replaced.state.current[0])) {
+            return Err(Error("a rotation has retired this CA; omit --authority-cert".to_owned()));
+        }
+        let former = bundle::first(&self.state.current[0]);
+        let (current, phase) = (replaced.state.current, replaced.state.phase);
+        replaced.state = CaState { current, phase, next: None, ..self.state };
+        // A CA may have been extended with the same key.
+        if bundle::parse(&former).iter().all(|ca| Key::of(ca, &replaced.keys[0]).is_none()) {
+            replaced.state.retired.push([former, String::new()]);
+        }
+        Ok(replaced)
+    }
+
+    /// Whether there is a key for each trusted CA.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.state.trusted().all(|pair| self.signers(pair).is_ok())
+    }
+
+    /// Whether the operator has provided the client CA.
+    #[must_use]
+    pub fn has_external_ca(&self) -> bool {
+        let chain = bundle::parse(&self.state.current[0]);
+        chain.first().is_some_and(|ca| !ca.names().common_name.starts_with(CLIENT_CA_NAME))
+    }
+
+    /// Signs the certificates of a machine. The result includes the keys of the CAs.
+    pub fn issue(
+        &self,
+        machine: &Credential,
+        PublicKeys([server, peer, root]): &PublicKeys,
+        profile: &CertificateProfile,
+    ) -> Result<Issued, Error> {
+        let Authorities { clients, peers } = self.signers(self.state.for_machines())?;
+        let [of_peer, of_root] = [(); 2].map(|()| match profile.has_unique_serials {
+            true => format!("{}{:.16}", serial_prefix(&hash(&machine.secret)), new_secret()),
+            false => serial_of(&hash(&machine.secret)),
+        });
+        let (host, name, life) = (machine.host()?, &machine.name, profile.life);
+        let hosts = &[&[&*host], &LOOPBACK[..]].concat();
+        let member = Subject { name, hosts, purpose: Purpose::Peer, serial: &of_peer, life };
+        let user =
+            Subject { name: "root", hosts: &[], purpose: Purpose::Client, serial: &of_root, life };
+        let sign_server = |optional: &[&str]| {
+            let hosts = profile.sans.iter().map(String::as_str).chain(optional.iter().copied());
+            let hosts = &Vec::from_iter([&*host].into_iter().chain(hosts.filter(|it| *it != host)));
+            // Browsers refuse a server whose serial number they have seen with another key.
+            let serial = &serial_of(&new_secret());
+            clients.sign(Subject { name, hosts, purpose: Purpose::Server, serial, life }, server)
+        };
+        Ok(Issued {
+            certificates: [
+                sign_server(&LOOPBACK).or_else(|_| sign_server(&[]))?,
+                peers.sign(member, peer)?,
+                clients.sign(user, root)?,
+            ],
+            authorities: [&clients, &peers].map(|ca| bundle::first(&ca.certificate)),
+            keys: Some(self.keys.clone()),
+            state: Some(self.state.clone()),
+        })
+    }
+
+    /// Checks that the CAs may sign for this machine, also after a rotation that has begun.
+    pub fn check(&self, machine: &Credential, profile: &CertificateProfile) -> Result<(), Error> {
+        let keys = MachineKeys::generate()?.public();
+        let later = Self { state: self.state.reissuing(), keys: self.keys.clone() };
+        if later.is_complete() {
+            later.issue(machine, &keys, profile)?;
+        }
+        self.issue(machine, &keys, profile).map(drop)
+    }
+}
+
+impl Issued {
+    /// The same for a machine that is no voter.
+    #[must_use]
+    pub fn without_keys(self) -> Self {
+        Self { keys: None, ..self }
+    }
+
+    pub(crate) fn state(&self) -> CaState {
+        let initial = || CaState { current: self.authorities.clone(), ..CaState::default() };
+        self.state.clone().unwrap_or_else(initial)
+    }
+}

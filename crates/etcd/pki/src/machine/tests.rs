@@ -1,0 +1,78 @@
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::authority::Authority;
+use crate::keyring::Authorities;
+use crate::token::{hash, serial_of, serial_prefix};
+
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+fn profile() -> CertificateProfile {
+    CertificateProfile {
+        life: 90 * DAY,
+        sans: ["a.example".into()].into(),
+        has_unique_serials: true,
+    }
+}
+
+fn new_keyring() -> Keyring {
+    Authorities::generate(None).unwrap().into()
+}
+
+fn voter() -> (TempDir, MachineDir) {
+    let folder = TempDir::new().unwrap();
+    let machine = MachineDir(folder.path().into());
+    let [secret, name, peer_url] = ["s", "a", "https://a.example:1"].map(String::from);
+    machine.set_credential(Some(&Credential { secret, name, peer_url })).unwrap();
+    machine.renew(&new_keyring(), &profile()).unwrap();
+    (folder, machine)
+}
+
+#[test]
+fn certificates_are_renewed_when_old_not_yet_valid_or_without_a_san() {
+    let ((_folder, machine), now, mut profile) = (voter(), SystemTime::now(), profile());
+    assert_eq!(machine.renewal_reason(&profile, now + 44 * DAY), None);
+    assert!(machine.renewal_reason(&profile, now + 46 * DAY).unwrap().contains("half"));
+    assert!(machine.renewal_reason(&profile, now - 50 * DAY).unwrap().contains("not valid yet"));
+    profile.sans.extend(["*.b.example", "2001:db8::1", "localhost"].map(String::from));
+    assert!(machine.renewal_reason(&profile, now).unwrap().contains("SANs"));
+    machine.renew(&machine.keyring().unwrap(), &profile).unwrap();
+    assert_eq!(machine.renewal_reason(&profile, now), None);
+}
+
+#[test]
+fn serial_numbers_differ_but_keep_the_prefix_of_their_machine() {
+    let (_folder, machine) = voter();
+    let serials = [false, true, true].map(|has_unique_serials| {
+        let profile = CertificateProfile { has_unique_serials, ..profile() };
+        machine.renew(&machine.keyring().unwrap(), &profile).unwrap();
+        machine.certificate(MachineDir::ROOT).unwrap().serial()
+    });
+    assert_eq!(serials[0], serial_of(&hash("s")));
+    assert!(serials.iter().all(|it| it.starts_with(&serial_prefix(&hash("s"))) && it.len() <= 40));
+    assert_eq!(BTreeSet::from(serials).len(), 3);
+}
+
+#[test]
+fn a_rotation_drops_the_old_cas_and_keys_and_keeps_an_added_ca() {
+    let ((_folder, machine), next) = (voter(), new_keyring());
+    let (old, added) =
+        (machine.keyring().unwrap(), Authority::generate("added").unwrap().certificate);
+    machine.set("ca.crt", Some(&(added.clone() + &machine.text("ca.crt")))).unwrap();
+    machine.renew(&machine.keyring().unwrap(), &profile()).unwrap();
+
+    let trusting = old.state.trusting(next.state.current.clone());
+    assert!(machine.advance(&trusting).unwrap() && !machine.keyring().unwrap().is_complete());
+    machine.add_keys(&next).unwrap();
+    assert_eq!(machine.renewal_reason(&profile(), SystemTime::now()), None);
+    machine.advance(&trusting.reissuing()).unwrap();
+    assert!(machine.renewal_reason(&profile(), SystemTime::now()).unwrap().contains("another CA"));
+    machine.advance(&trusting.reissuing().concluded(BTreeSet::new())).unwrap();
+
+    assert!(!machine.advance(&trusting).unwrap() && machine.renew(&old, &profile()).is_err());
+    assert!(!machine.advance(&CaState { version: 9, ..new_keyring().state }).unwrap());
+    assert_eq!(machine.text("ca.crt"), next.state.current[0].clone() + &added);
+    assert_eq!(machine.keyring().unwrap().keys, next.keys);
+}

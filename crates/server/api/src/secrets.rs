@@ -1,0 +1,54 @@
+//! The autopilot's calls whose responses are partly for a verified root identity alone.
+
+use std::sync::Arc;
+
+use proto::autopilotpb as pb;
+use services::{Autopilot, Caller};
+use tonic::Status;
+
+use crate::shared::Shared;
+
+/// The handlers of the calls.
+pub(crate) struct SecretFilter {
+    pub(crate) shared: Shared,
+    pub(crate) autopilot: Arc<dyn Autopilot>,
+}
+
+impl SecretFilter {
+    pub(crate) async fn autopilot_status(
+        &self,
+        caller: &Caller,
+        request: pb::StatusRequest,
+    ) -> Result<pb::StatusResponse, Status> {
+        let is_verified = self.shared.require_verified_root(caller).await.is_ok();
+        let mut status = self.autopilot.autopilot_status(caller, request).await?;
+        if let Some(registry) = status.registry.as_mut().filter(|_| !is_verified) {
+            (registry.tokens, registry.flags, registry.settings) = Default::default();
+        }
+        Ok(status)
+    }
+
+    pub(crate) async fn events(
+        &self,
+        caller: &Caller,
+        request: pb::EventsRequest,
+    ) -> Result<pb::EventList, Status> {
+        let is_verified = self.shared.require_verified_root(caller).await.is_ok();
+        let mut list = self.autopilot.events(caller, request).await?;
+        // The reason for a failed backup names the target.
+        let hidden = list.events.iter_mut().filter(|event| !is_verified && event.kind == "backup");
+        hidden.for_each(|event| event.reason.clear());
+        Ok(list)
+    }
+
+    pub(crate) async fn backup_facts(
+        &self,
+        caller: &Caller,
+        request: pb::BackupFactsRequest,
+    ) -> Result<pb::BackupFactsResponse, Status> {
+        if request.wants_authorities {
+            self.shared.require_verified_root(caller).await?;
+        }
+        self.autopilot.backup_facts(caller, request).await
+    }
+}

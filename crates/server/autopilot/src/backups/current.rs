@@ -1,0 +1,83 @@
+//! Keeps the schedule in line with the shared settings.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use config::BackupConfig;
+use metrics::Page;
+use parking_lot::Mutex;
+use services::Services;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::schedule::{Schedule, is_own};
+use super::target::{apart, newest, open};
+use crate::pilot::Pilot;
+
+/// The schedule of a member, if it has a target at present. Clones share it.
+#[derive(Clone)]
+pub struct CurrentSchedule(Arc<Mutex<Option<Schedule>>>);
+
+impl CurrentSchedule {
+    /// A schedule that does not run yet.
+    #[must_use]
+    pub fn new(pilot: &Pilot) -> Self {
+        Self(Arc::new(Mutex::new(wanted(pilot).as_ref().map(Schedule::new))))
+    }
+
+    /// Adds the metrics to a page.
+    pub fn show(&self, page: &mut Page) {
+        self.0.lock().iter().for_each(|schedule| schedule.show(page));
+    }
+
+    /// Runs until it is dropped. The services must act as `root`.
+    pub async fn run(self, pilot: Pilot, services: Services) {
+        let mut changes = pilot.handle.watch_cluster();
+        loop {
+            let config = wanted(&pilot);
+            let schedule = config.as_ref().map(Schedule::new);
+            self.0.lock().clone_from(&schedule);
+            let running = async {
+                match schedule {
+                    Some(schedule) => schedule.run(pilot.clone(), services.clone()).await,
+                    None => pending().await,
+                }
+            };
+            let changed = async {
+                while wanted(&pilot) == config {
+                    changes.changed().await.expect("the pilot keeps the sender");
+                }
+            };
+            tokio::select! {
+                () = running => return,
+                () = changed => info!("using changed backup settings"),
+            }
+        }
+    }
+}
+
+/// Checks that this member could save its next backup with these settings.
+pub(crate) async fn check_new_target(pilot: &Pilot, config: BackupConfig) -> Result<(), String> {
+    let (patience, pilot) = (pilot.config.request_timeout(), pilot.clone());
+    let check = apart(async move || {
+        let why = match newest(&config).await? {
+            Some(backup) if !is_own(&pilot, &backup) => {
+                "has the backups of another cluster or timeline"
+            }
+            Some(backup) if !backup.recipients().is_empty() && config.recipients.is_empty() => {
+                "has encrypted backups, so it needs backup-encrypt-to"
+            }
+            _ => return Ok(open(&config)?.check_writable(&pki::new_secret()).await?),
+        };
+        Err(format!("{} {why}", config.target))
+    });
+    timeout(patience, check).await.map_err(|_| "the backup target does not respond")?
+}
+
+fn wanted(pilot: &Pilot) -> Option<BackupConfig> {
+    let config = pilot.effective_config().unwrap_or_else(|error| {
+        warn!("error" = error, "ignoring the shared backup settings");
+        (*pilot.config).clone()
+    });
+    config.cluster.autopilot.backups.filter(|backups| backups.saves)
+}

@@ -1,0 +1,212 @@
+//! Which machines belong to the cluster, under which names and at which addresses.
+
+use std::time::Duration;
+
+use pki::{CaState, Credential, MachineDir};
+use proto::autopilotpb::{Machine, Registry};
+use state::{MemberChange, Members};
+use tonic::Status;
+use tracing::info;
+use units::NodeId;
+use upkeep::question::Question;
+
+use crate::exchange::json;
+use crate::pilot::{Pilot, from_now};
+
+/// Lists a machine, unless it is listed. It succeeds any other one with its URL.
+pub fn register(registry: &mut Registry, credential: &Credential) {
+    let hash = pki::hash(&credential.secret);
+    if registry.machines.iter().any(|machine| machine.hash == hash) {
+        return;
+    }
+    let (name, peer_url) = (credential.name.clone(), credential.peer_url.clone());
+    for former in &mut registry.machines {
+        former.is_revoked |= former.peer_url == peer_url;
+    }
+    registry.machines.push(proto::message!(Machine { hash: hash, name: name, peer_url: peer_url }));
+}
+
+/// Gives a registry CAs that it has not seen. Tokens and machines that a rotation has shut out must
+/// not get the new keys.
+pub fn adopt_ca_state(registry: &mut Registry, state: &CaState) {
+    let text = if state.version > 0 { json(state) } else { String::new() };
+    if registry.ca_state != text {
+        (registry.ca_state, registry.tokens) = (text, Vec::new());
+    }
+    registry.machines.iter_mut().for_each(|it| it.is_revoked |= state.excludes(&it.hash));
+}
+
+/// The removal of a member by an operator ends its credential at once.
+pub(crate) fn is_valid(machine: &Machine, registry: &Registry, members: &Members) -> bool {
+    let is_removed = members.removed.contains(&NodeId(machine.member));
+    !machine.is_revoked && (!is_removed || registry.replaced.contains(&machine.member))
+}
+
+/// Checks that a machine may have certificates.
+pub(crate) fn check(
+    pilot: &Pilot,
+    credential: &Credential,
+    token_secret: Option<&str>,
+    registry: &Registry,
+    members: &Members,
+) -> Result<(), Status> {
+    let Credential { name, peer_url, .. } = credential;
+    match find(credential, registry, members)? {
+        Some(known) if known.peer_url == *peer_url => return Ok(()),
+        Some(known) => {
+            let why = format!("the credential is for another address, {}", known.peer_url);
+            return Err(Status::invalid_argument(format!("{why}; see `etcdd move --help`")));
+        }
+        None => check_token(token_secret, registry)?,
+    }
+    // A machine that has lost all its files returns at the same address, with a token.
+    let is_up =
+        |id: NodeId| id == pilot.handle.identity().node || pilot.handle.connected(id).is_some();
+    if let Some((id, _)) =
+        members.current.iter().find(|(id, it)| it.peer_urls.contains(peer_url) && is_up(**id))
+    {
+        return Err(Status::already_exists(format!(
+            "member {id} has the URL {peer_url}; set --address or --port"
+        )));
+    }
+    // A machine that is joining has no member yet.
+    let is_present =
+        |it: &&Machine| it.member == 0 || members.current.contains_key(&NodeId(it.member));
+    match namesakes(name, peer_url, registry, members).find(is_present) {
+        None => Ok(()),
+        Some(other) => Err(Status::already_exists(format!(
+            "the machine at {} has the name {name:?}; set --name, or add --replace if that machine \
+             is gone for good",
+            other.peer_url
+        ))),
+    }
+}
+
+/// The valid machines with this name at other addresses.
+pub(crate) fn namesakes<'a>(
+    name: &str,
+    peer_url: &str,
+    registry: &'a Registry,
+    members: &Members,
+) -> impl Iterator<Item = &'a Machine> {
+    let valid = registry.machines.iter().filter(|it| is_valid(it, registry, members));
+    valid.filter(move |it| it.name == name && it.peer_url != peer_url)
+}
+
+/// Removes the machines that have the name of a new one, unless they run.
+pub(crate) async fn replace(
+    pilot: &Pilot,
+    credential: &Credential,
+    token_secret: Option<&str>,
+) -> Result<(), Status> {
+    let ((registry, members), Credential { name, peer_url, .. }) = (pilot.cluster(), credential);
+    if find(credential, &registry, &members)?.is_some() {
+        return Ok(());
+    }
+    check_token(token_secret, &registry)?;
+    let running = pilot.ask_all(Question::Version(())).await;
+    for former in Vec::from_iter(namesakes(name, peer_url, &registry, &members)) {
+        let id = NodeId(former.member);
+        if running.contains_key(&id) {
+            let why = format!("{name:?} still runs at {}", former.peer_url);
+            return Err(Status::already_exists(format!("{why}; stop it first, or set --name")));
+        }
+        if members.current.contains_key(&id) {
+            pilot.handle.change(MemberChange::Remove { id }).await.map_err(api::status_of)?;
+        }
+        update(pilot, &former.hash, |machine| machine.is_revoked = true).await?;
+        info!("name" = name, "peer-url" = former.peer_url, "removed a machine that is replaced");
+    }
+    Ok(())
+}
+
+/// Checks that a machine can move to the address in its credential. Returns whether it runs.
+pub(crate) async fn check_move(pilot: &Pilot, credential: &Credential) -> Result<bool, Status> {
+    let (registry, members) = pilot.cluster();
+    let machine = find(credential, &registry, &members)?.ok_or_else(unknown_machine)?;
+    let (id, url) = (NodeId(machine.member), &credential.peer_url);
+    let mut valid = registry.machines.iter().filter(|it| is_valid(it, &registry, &members));
+    if let Some(other) = valid.find(|it| it.peer_url == *url && it.hash != machine.hash) {
+        let why =
+            format!("the machine {:?} has the URL {url}; move or remove it first", other.name);
+        return Err(Status::already_exists(why));
+    }
+    let running = pilot.ask_all(Question::Version(())).await;
+    if !members.is_majority(|voter| voter != id && running.contains_key(&voter)) {
+        return Err(Status::unavailable("the other voters are no quorum"));
+    }
+    Ok(running.contains_key(&id))
+}
+
+/// Gives a machine and its member the address in the credential.
+pub(crate) async fn set_address(pilot: &Pilot, credential: &Credential) -> Result<(), Status> {
+    let ((registry, members), url) = (pilot.cluster(), &credential.peer_url);
+    let machine = find(credential, &registry, &members)?.ok_or_else(unknown_machine)?;
+    let (id, peer_urls) = (NodeId(machine.member), vec![url.clone()]);
+    if members.current.get(&id).is_some_and(|member| member.peer_urls != peer_urls) {
+        pilot
+            .handle
+            .change(MemberChange::Update { id, peer_urls })
+            .await
+            .map_err(api::status_of)?;
+    }
+    update(pilot, &machine.hash, |machine| machine.peer_url.clone_from(url)).await?;
+    info!("name" = machine.name, "peer-url" = url, "changed the address of a machine");
+    Ok(())
+}
+
+/// Ties the machine to this member, whose removal then revokes it. A restore changes all IDs.
+pub(crate) async fn claim(pilot: &Pilot, credential: &Credential) -> Result<(), Status> {
+    let ((registry, _), own) = (pilot.cluster(), pilot.handle.identity().node.0);
+    let hash = pki::hash(&credential.secret);
+    let Some(machine) = registry.machines.iter().find(|it| it.hash == hash) else { return Ok(()) };
+    if machine.member != own {
+        update(pilot, &hash, |machine| machine.member = own).await?;
+    }
+    let directory = pilot.machine_dir()?;
+    if directory.file(MachineDir::MOVING).exists() {
+        set_address(pilot, credential).await?;
+        directory.set(MachineDir::MOVING, None).map_err(Status::internal)?;
+    }
+    Ok(())
+}
+
+async fn update(pilot: &Pilot, hash: &str, change: impl Fn(&mut Machine)) -> Result<(), Status> {
+    let updated = pilot.change(|registry, _| {
+        registry.machines.iter_mut().filter(|it| it.hash == hash).for_each(&change);
+        Ok(())
+    });
+    updated.await
+}
+
+fn find<'a>(
+    credential: &Credential,
+    registry: &'a Registry,
+    members: &Members,
+) -> Result<Option<&'a Machine>, Status> {
+    let hash = pki::hash(&credential.secret);
+    match registry.machines.iter().find(|machine| machine.hash == hash) {
+        Some(known) if !is_valid(known, registry, members) => {
+            Err(Status::permission_denied("its credential is revoked"))
+        }
+        known => Ok(known),
+    }
+}
+
+fn unknown_machine() -> Status {
+    Status::unauthenticated(
+        "the cluster does not know this machine: it must join again; `etcdctl token create` prints \
+         a new token",
+    )
+}
+
+fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> {
+    let hash = secret.map(pki::hash);
+    let why = match registry.tokens.iter().find(|token| Some(&token.hash) == hash.as_ref()) {
+        Some(token) if token.expires > from_now(Duration::ZERO) => return Ok(()),
+        Some(_) => "the token has expired",
+        None if secret.is_none() => return Err(unknown_machine()),
+        None => "the token is wrong, was revoked, or has long expired",
+    };
+    Err(Status::unauthenticated(format!("{why}; `etcdctl token create` prints a new token")))
+}

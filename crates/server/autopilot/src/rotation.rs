@@ -1,0 +1,251 @@
+//! The steps of a CA rotation. [`CaState`] describes its phases.
+//!
+//! A step is one change of the registry, which each machine then follows by itself. So no
+//! interruption leaves a step half done. Private keys only travel with a voter's certificates.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use pki::{Authorities, Authority, CaState, Keyring, RotationPhase, bundle};
+use proto::autopilotpb::ca_rotate_request::Step;
+use proto::autopilotpb::{CaDependent, CaRotateRequest, CaStatusResponse, Registry};
+use proto::message;
+use state::Member;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+use tracing::info;
+
+use crate::exchange::json;
+use crate::machines::is_valid;
+use crate::pilot::{Pilot, from_now, profile, recorded_ca_state};
+use crate::survey::{self, MemberReport, Survey, label};
+use crate::users::signer_id;
+
+/// The pause between two surveys. A member needs a few syncs to follow a step.
+const POLL: Duration = Duration::from_millis(200);
+
+pub(crate) async fn status(pilot: &Pilot) -> Result<CaStatusResponse, Status> {
+    pilot.machine_dir()?;
+    let survey = survey::all(pilot, None).await;
+    described(pilot, &pilot.ca_state()?, &survey)
+}
+
+pub(crate) async fn rotate(
+    pilot: &Pilot,
+    request: &CaRotateRequest,
+) -> Result<CaStatusResponse, Status> {
+    pilot.keyring()?;
+    pilot.require_upgrade().await?;
+    let keyring = pilot.keyring()?;
+    let (state, refuse) = (&keyring.state, |why| Err(Status::invalid_argument(why)));
+    let given = bundle::parse(&request.certificate_pem);
+    let is_same_ca = given.is_empty()
+        || bundle::parse(&state.newest()[0]).first().is_some_and(|ca| given.contains(ca));
+    match (request.step(), state.phase) {
+        (Step::Start, RotationPhase::Idle) => start(pilot, &keyring, request).await?,
+        (Step::Reissue, RotationPhase::Trusting) | (Step::Finish, RotationPhase::Reissuing) => {
+            advance(pilot, state, request).await?
+        }
+        (Step::Abort, RotationPhase::Trusting) => abort(pilot, state, request).await?,
+        (Step::Start, _) if !is_same_ca => {
+            return refuse("a rotation to another CA is in progress; finish or abort it first");
+        }
+        (Step::Start, _) | (Step::Reissue, RotationPhase::Reissuing) => {}
+        (Step::Abort | Step::Finish, RotationPhase::Idle) if state.version > 0 => {}
+        (Step::Finish, RotationPhase::Trusting) => {
+            return refuse("the members still use the old CAs; run `etcdctl ca reissue` first");
+        }
+        (Step::Abort, RotationPhase::Reissuing) => {
+            return refuse("the members use the new CAs already; finish this rotation");
+        }
+        (_, RotationPhase::Idle) => {
+            return refuse("no rotation is in progress; run `etcdctl ca start` first");
+        }
+        _ => return refuse("this step is unknown"),
+    }
+    let state = pilot.ca_state()?;
+    described(pilot, &state, &await_members(pilot, &state).await)
+}
+
+async fn start(pilot: &Pilot, present: &Keyring, request: &CaRotateRequest) -> Result<(), Status> {
+    let CaRotateRequest { certificate_pem, key_pem, .. } = request;
+    let (state, directory) = (&present.state, pilot.machine_dir()?);
+    let prepare = || -> Result<Keyring, String> {
+        let is_given = !certificate_pem.is_empty() || !key_pem.is_empty();
+        if !is_given && present.has_external_ca() && !request.force {
+            return Err(
+                "this cluster has your own client CA; pass its successor with --authority-cert \
+                        and --authority-key, or use --force to generate one"
+                    .into(),
+            );
+        }
+        let clients = is_given.then(|| Authority::adopt(certificate_pem, key_pem)).transpose()?;
+        let next = Keyring::from(Authorities::generate(clients)?);
+        let former = bundle::parse(&(bundle::first(&state.current[0]) + &state.retired_bundle()));
+        for ca in bundle::parse(&next.state.current[0]) {
+            if former.iter().any(|old| old.public_key() == ca.public_key() || ca.is_signed_by(old))
+            {
+                return Err("the new CA needs a new key, and no former CA may be its issuer".into());
+            }
+        }
+        let (config, own) = (pilot.effective_config()?, directory.credential()?);
+        // Name constraints must allow the addresses of all machines.
+        for machine in pilot.cluster().0.machines.iter().filter(|it| !it.is_revoked) {
+            let credential = pki::Credential { peer_url: machine.peer_url.clone(), ..own.clone() };
+            next.check(&credential, &profile(&config, &credential)?)?;
+        }
+        Ok(next)
+    };
+    let next = prepare().map_err(Status::invalid_argument)?;
+    directory.add_keys(&next).map_err(Status::internal)?;
+    commit(pilot, state, &state.trusting(next.state.current), |_| Ok(())).await
+}
+
+async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
+    let survey = await_members(pilot, state).await;
+    if !survey::has_majority(&survey, |member, report| delay(state, member, report).is_none()) {
+        let why =
+            "too few voters are ready, so this would cost the quorum; see `etcdctl ca status`";
+        return Err(Status::aborted(why));
+    }
+    let blocking = described(pilot, state, &survey)?.dependents.into_iter().filter(|it| it.blocks);
+    let lines = String::from_iter(
+        blocking.take(10).map(|it| format!("\n  {} {:?}: {}", it.kind, it.name, it.reason)),
+    );
+    if !lines.is_empty() && !request.force {
+        return Err(Status::aborted(format!(
+            "these still depend on the old CAs; `etcdctl ca status` lists all, and --force locks \
+             them out:{lines}"
+        )));
+    }
+    let (is_last, new_id) = (state.phase == RotationPhase::Reissuing, signer_id(state)?);
+    let next = if is_last { state.concluded(spared_keys(&survey)) } else { state.reissuing() };
+    let change = |registry: &mut Registry| {
+        // Tokens name the old peer CA, or the holder of an old key may have created them.
+        registry.tokens.clear();
+        expire(registry, |ca| is_last && ca != new_id);
+        Ok(())
+    };
+    commit(pilot, state, &next, change).await
+}
+
+async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
+    let new_id = signer_id(state)?;
+    let change = |registry: &mut Registry| {
+        if let Some(moved) =
+            registry.certificates_in_use().find(|it| it.ca == new_id && !request.force)
+        {
+            let why = "has a certificate from the new CA; --force locks it out until you renew it";
+            return Err(Status::aborted(format!("the user {:?} {why}", moved.user)));
+        }
+        expire(registry, |ca| ca == new_id);
+        Ok(())
+    };
+    commit(pilot, state, &state.concluded(state.spared_keys.clone()), change).await
+}
+
+async fn commit(
+    pilot: &Pilot,
+    present: &CaState,
+    next: &CaState,
+    change: impl Fn(&mut Registry) -> Result<(), Status>,
+) -> Result<(), Status> {
+    let committed = pilot.change(|registry, members| {
+        if recorded_ca_state(registry).is_some_and(|recorded| recorded.succeeds(present)) {
+            return Err(Status::aborted("another step came first; see `etcdctl ca status`"));
+        }
+        let mut next = next.clone();
+        let removed = registry.machines.iter().filter(|it| !is_valid(it, registry, members));
+        next.removed_machines.extend(removed.map(|it| pki::serial_prefix(&it.hash)));
+        registry.ca_state = json(&next);
+        change(registry)
+    });
+    committed.await.inspect(|()| info!("phase" = ?next.phase, "took a step of the CA rotation"))
+}
+
+/// Ends the user certificates of a retired CA. Unlike revoked ones, they can be renewed.
+fn expire(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
+    for certificate in registry.certificates.iter_mut().filter(|it| is_retired(&it.ca)) {
+        certificate.expires = certificate.expires.min(from_now(Duration::ZERO));
+    }
+}
+
+/// Gives the members that respond some time to follow the present step.
+async fn await_members(pilot: &Pilot, state: &CaState) -> Survey {
+    let deadline = Instant::now() + pilot.config.request_timeout();
+    loop {
+        let survey = survey::all(pilot, None).await;
+        let is_any_late = survey.iter().any(|(member, report)| {
+            report.as_ref().is_ok_and(|report| delay(state, member, report).is_some())
+        });
+        if !is_any_late || Instant::now() >= deadline {
+            return survey;
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// What a member still has to do in the present phase.
+fn delay(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'static str> {
+    if report.ca_version < state.version {
+        Some("has not stored the last step")
+    } else if !member.is_learner && !report.has_all_keys {
+        Some("lacks the new keys; if no voter has them, run `etcdctl ca abort`")
+    } else if state.phase == RotationPhase::Reissuing && !report.uses_newest_cas {
+        Some("has not renewed its certificates; see its log")
+    } else {
+        None
+    }
+}
+
+fn spared_keys(survey: &Survey) -> BTreeSet<String> {
+    let reports = || survey.iter().flat_map(|(_, report)| report);
+    let connected = reports().flat_map(|report| &report.peer_keys);
+    connected.filter(|key| reports().any(|it| it.own_keys.contains(*key))).cloned().collect()
+}
+
+fn described(pilot: &Pilot, state: &CaState, survey: &Survey) -> Result<CaStatusResponse, Status> {
+    let (registry, members) = pilot.cluster();
+    let (is_last, mut dependents) = (state.phase == RotationPhase::Reissuing, Vec::new());
+    let mut add = |kind: &str, name: &str, reason: &str, blocks: bool| {
+        let [kind, name, reason] = [kind, name, reason].map(str::to_owned);
+        dependents.push(message!(CaDependent {
+            kind: kind,
+            name: name,
+            reason: reason,
+            blocks: blocks
+        }));
+    };
+    for (member, report) in survey.iter().filter(|_| state.version > 0) {
+        match report.as_ref().map(|it| (delay(state, member, it), it.uses_newest_cas)) {
+            Err(why) => add("member", &label(member), why, true),
+            Ok((Some(why), _)) => add("member", &label(member), why, true),
+            Ok((None, false)) => add("member", &label(member), "is ready to reissue", false),
+            Ok((None, true)) => {}
+        }
+    }
+    if state.next.is_some() {
+        let valid = registry.machines.iter().filter(|it| is_valid(it, &registry, &members));
+        for machine in valid.filter(|it| survey.iter().all(|(member, _)| member.id != it.member)) {
+            add("member", &machine.name, "is absent; start or remove it", true);
+        }
+        let (new_id, now) = (signer_id(state)?, from_now(Duration::ZERO));
+        for user in registry.certificates_in_use().filter(|it| it.ca != new_id && it.expires > now)
+        {
+            add("user", &user.user, &format!("renew or revoke certificate {}", user.serial), true);
+        }
+    }
+    for (member, report) in survey {
+        // A machine's `root.pem` only changes when the machine reissues.
+        let clients = report.iter().flat_map(|report| &report.clients);
+        for client in clients.filter(|it| it.is_old && (is_last || !it.is_machine)) {
+            let why = format!("uses old certificate {} at {}", client.serial, label(member));
+            add("connection", &client.user, &why, true);
+        }
+    }
+    Ok(message!(CaStatusResponse {
+        phase: json(&state.phase).replace('"', ""),
+        authority_pem: state.client_bundle(),
+        dependents: dependents
+    }))
+}

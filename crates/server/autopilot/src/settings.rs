@@ -1,0 +1,231 @@
+//! The settings that live in the registry.
+//!
+//! `settings` has the values from `etcdctl config set`, which override each member's flags.
+//! `flags` follows the flags that the members run with, for the machines that join or restore.
+
+use std::collections::BTreeSet;
+
+use config::{AutoCompaction, Config};
+use metrics::Page;
+use pki::{MachineDir, Variables};
+use proto::autopilotpb::{ConfigResponse, ConfigSetRequest, MemberSettings, Registry};
+use proto::message;
+use tonic::Status;
+use tracing::info;
+
+use crate::exchange::json;
+use crate::pilot::Pilot;
+use crate::survey::{self, label};
+
+/// A retention has no meaning without its mode, so both are stored together.
+const COMPACTION: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retention"];
+
+/// The limit for all values. They must fit into a request between members.
+const BYTES_MAX: usize = 5_000;
+
+/// Stores the shared settings. `base` is the configuration of any member.
+///
+/// # Errors
+///
+/// When a name or a value is invalid.
+pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Result<(), Status> {
+    let config = base.with_live_settings(&settings).map_err(Status::invalid_argument)?;
+    let quota = config.quota_bytes.map_or(-1, u64::cast_signed);
+    registry.quota_bytes = settings.contains_key("quota-backend-bytes").then_some(quota);
+    (registry.retention_ns, registry.retention_revisions) = match config.auto_compaction {
+        _ if !settings.contains_key(COMPACTION[1]) => (None, None),
+        AutoCompaction::Periodic(period) => {
+            (Some(period.as_nanos().try_into().unwrap_or(u64::MAX)), None)
+        }
+        AutoCompaction::Revision(kept) => (None, Some(kept)),
+    };
+    registry.settings = settings;
+    Ok(())
+}
+
+/// Adds the effective live settings to the metrics.
+pub fn show(pilot: &Pilot, page: &mut Page) {
+    for (name, mut value) in pilot.effective_config().iter().flat_map(Config::live_settings) {
+        // Metrics need no login, and a digest is enough to compare members.
+        if !value.is_empty() && ["backup-encrypt-to", "backup-target"].contains(&&*name) {
+            value = format!("sha256:{:.8}", pki::hash(value));
+        }
+        page.add("etcdd_setting", &[("name", &*name), ("value", &*value)], true);
+    }
+    if pilot.machine_dir().is_ok() && pilot.is_upgraded() {
+        page.add("etcdd_setting", &[("name", "config-set"), ("value", "true")], true);
+    }
+}
+
+/// A sentence for each line of `etcdd.conf` that looks like a flag, but has no effect.
+#[must_use]
+pub fn ignored_lines(directory: &MachineDir) -> Vec<String> {
+    let path = directory.file(MachineDir::CONFIGURATION);
+    let text = pki::read(&path).unwrap_or_default();
+    let ignored = |line: &str| {
+        let name = line.trim().trim_start_matches("export ").split(['=', ':', ' ', '\t']).next()?;
+        let intended = config::intended_variable(name)?;
+        Some(format!("{}: {name} is ignored; write {intended}=VALUE", path.display()))
+    };
+    text.lines().filter_map(ignored).collect()
+}
+
+pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
+    let members = survey::all(pilot, None).await.into_iter().map(|(member, report)| match report {
+        Ok(report) => message!(MemberSettings { name: label(&member), settings: report.settings }),
+        Err(error) => message!(MemberSettings { name: label(&member), error: error }),
+    });
+    message!(ConfigResponse {
+        members: members.collect(),
+        settings: pilot.cluster().0.settings.clone()
+    })
+}
+
+pub(crate) async fn set(pilot: &Pilot, request: &ConfigSetRequest) -> Result<(), Status> {
+    // Any cluster can drop the settings that came with a snapshot.
+    if pilot.machine_dir().is_err() && !request.set.is_empty() {
+        let why = "only a cluster from `etcdd init` stores settings; change each member's flags";
+        return Err(Status::failed_precondition(why));
+    }
+    pilot.require_upgrade().await?;
+    let present = pilot.cluster().0.settings.clone();
+    let next = edited(&pilot.config, &present, request).map_err(Status::invalid_argument)?;
+    let drops_any = present.keys().any(|name| !next.contains_key(name));
+    for (member, report) in survey::all(pilot, Some(&next)).await {
+        let why = match report.map(|report| report.objection) {
+            Ok(Some(objection)) => objection,
+            Err(why) if drops_any => format!("{why}; its own flags are unknown, so set a value"),
+            _ => continue,
+        };
+        return Err(Status::invalid_argument(format!(
+            "nothing was changed: member {}: {why}",
+            label(&member)
+        )));
+    }
+    let stored = pilot.change(|registry, _| {
+        if registry.settings != present {
+            return Err(Status::aborted("the settings were changed meanwhile; try again"));
+        }
+        store(registry, &pilot.config, next.clone())
+    });
+    stored.await?;
+    info!("set" = ?request.set, "unset" = ?request.unset, "changed the shared settings");
+    Ok(())
+}
+
+/// Updates the flags that machines inherit.
+pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
+    let own = &pilot.config.cluster.autopilot.inherited_flags;
+    if !pilot.is_upgraded() || pilot.cluster().0.flags == *own && pilot.is_registered() {
+        return Ok(());
+    }
+    let survey = survey::all(pilot, None).await;
+    if !survey::has_majority(&survey, |_, _| true) {
+        return Err(Status::unavailable("too few voters report their flags"));
+    }
+    let in_use = Vec::from_iter(survey.into_iter().flat_map(|(_, it)| it).map(|it| it.flags));
+    let recorded = pilot.change(|registry, _| {
+        registry.flags = current_flags(&registry.flags, own, &in_use);
+        if !pilot.is_registered() && pilot.handle.leading().ready {
+            registry.settings.remove("backup-target");
+        }
+        Ok(())
+    });
+    recorded.await
+}
+
+/// A recorded value stays while any member runs with it, so an experiment does not spread.
+fn current_flags(recorded: &Variables, own: &Variables, in_use: &[Variables]) -> Variables {
+    let names = BTreeSet::from_iter(recorded.keys().chain(own.keys()));
+    let current = |name: &String| {
+        let stays = in_use.iter().any(|flags| flags.get(name) == recorded.get(name));
+        Some((name.clone(), if stays { recorded } else { own }.get(name)?.clone()))
+    };
+    names.into_iter().filter_map(current).collect()
+}
+
+/// The settings after a request, in canonical form.
+fn edited(
+    base: &Config,
+    present: &Variables,
+    request: &ConfigSetRequest,
+) -> Result<Variables, String> {
+    let ([mode, retention], mut changed) = (COMPACTION, request.set.clone());
+    base.check_live_names(request.unset.iter())?;
+    let unsets = |name: &str| request.unset.iter().any(|it| it == name);
+    let mut next = present.clone();
+    next.retain(|name, _| {
+        !(unsets(name) || COMPACTION.contains(&&**name) && COMPACTION.into_iter().any(unsets))
+    });
+    if changed.contains_key(retention) {
+        let effective = base.with_live_settings(&next)?.live_settings();
+        changed.entry(mode.to_owned()).or_insert(effective[mode].clone());
+    } else if changed.contains_key(mode) {
+        return Err(format!("set {mode} and {retention} in one command"));
+    }
+    config::check_retention(&changed)?;
+    next.extend(changed.clone());
+    let values = base.with_live_settings(&next)?.live_settings();
+    let target = &values["backup-target"];
+    for name in changed.into_keys() {
+        match &*name {
+            "backup-target"
+                if target.is_empty() || target.starts_with('/') || target.contains("://") => {}
+            "backup-target" => {
+                return Err("backup-target must be an absolute path or a bucket's URL".to_owned());
+            }
+            _ if name.starts_with("backup-") && target.is_empty() => {
+                return Err(format!("{name} needs a backup-target"));
+            }
+            _ => {}
+        }
+        next.insert(name.clone(), values[&name].clone());
+    }
+    if json(&next).len() > BYTES_MAX {
+        return Err(format!("the settings must have at most {BYTES_MAX} bytes"));
+    }
+    Ok(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(text: &str) -> Variables {
+        let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
+        pairs
+            .map(|(name, value)| (name.replace('~', "auto-compaction-"), value.to_owned()))
+            .collect()
+    }
+
+    #[test]
+    fn a_flag_is_recorded_when_no_member_has_the_former_value() {
+        let in_use = ["raised=2 tried=2 new=1 own=1", "raised=3 tried=1 new=1"].map(pairs);
+        let flags = current_flags(&pairs("raised=1 tried=1 gone=1"), &in_use[0], &in_use);
+        assert_eq!(flags, pairs("raised=2 tried=1 new=1"));
+    }
+
+    #[test]
+    fn values_are_checked_and_get_one_spelling() {
+        let base = Config::from_flags([]).unwrap();
+        for (present, set, expected) in [
+            ("", "~retention=2", Ok("~mode=periodic ~retention=2h0m0s")),
+            ("~mode=revision ~retention=5", "~retention=9", Ok("~mode=revision ~retention=9")),
+            ("", "tls-san=B.example.,[::2]", Ok("tls-san=::2,b.example")),
+            ("~mode=revision ~retention=5", "~retention=1h", Err("number of revisions")),
+            ("", "~mode=revision", Err("in one command")),
+            ("", "quota-backend-bytes=8GB", Err("invalid value")),
+            ("", "tls-san=a.example:2379", Err("without a port")),
+            ("", "backup-interval=1m", Err("needs a backup-target")),
+            ("", "backup-target=here", Err("absolute path")),
+            ("", "data-dir=/x", Err("not a shared setting")),
+        ] {
+            let found =
+                edited(&base, &pairs(present), &message!(ConfigSetRequest { set: pairs(set) }));
+            match expected {
+                Ok(settings) => assert_eq!(found, Ok(pairs(settings))),
+                Err(why) => assert!(found.unwrap_err().contains(why), "{set}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Asks all members for their settings and certificates, over the peer port.
+
+use std::collections::BTreeSet;
+
+use axum::body::Body;
+use config::Config;
+use futures_util::future::join_all;
+use pki::{Variables, bundle};
+use serde::{Deserialize, Serialize};
+use state::Member;
+use tls::{Connector, ParsedCertificate};
+use tonic::{Code, Status};
+use urls::Url;
+
+use crate::exchange::{Contact, json, request};
+use crate::expiry::unix_seconds;
+use crate::pilot::{Pilot, profile};
+
+pub(crate) const PATH: &str = "/autopilot/report";
+
+/// The most client certificates in a report, so that it fits into a response.
+const CLIENTS_MAX: usize = 4_000;
+
+/// What a member reports about itself.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct MemberReport {
+    /// Its effective live settings.
+    pub(crate) settings: Variables,
+    /// Its own flags, as far as machines inherit them.
+    pub(crate) flags: Variables,
+    /// Why it cannot use the proposed settings.
+    pub(crate) objection: Option<String>,
+    pub(crate) ca_version: u64,
+    pub(crate) has_all_keys: bool,
+    /// Whether its certificates are from the CAs that remain after a rotation.
+    pub(crate) uses_newest_cas: bool,
+    pub(crate) clients: Vec<ConnectedClient>,
+    /// The public keys with which it has connected to peers.
+    pub(crate) own_keys: BTreeSet<String>,
+    /// The public keys of the peers that are connected to it.
+    pub(crate) peer_keys: BTreeSet<String>,
+}
+
+/// The client certificate of an open connection.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct ConnectedClient {
+    pub(crate) serial: String,
+    pub(crate) user: String,
+    pub(crate) expires: i64,
+    /// Whether it is the `root.pem` of a machine.
+    pub(crate) is_machine: bool,
+    /// Whether it is from the CA that a rotation replaces.
+    pub(crate) is_old: bool,
+}
+
+/// Each member with its report, or with the reason why there is none.
+pub(crate) type Survey = Vec<(Member, Result<MemberReport, String>)>;
+
+#[derive(Deserialize, Serialize)]
+struct ReportRequest {
+    /// Another member may have taken over the address.
+    member: u64,
+    proposed: Option<Variables>,
+}
+
+/// Asks the members in the order of their names. Each checks the `proposed` shared settings.
+pub(crate) async fn all(pilot: &Pilot, proposed: Option<&Variables>) -> Survey {
+    let config = &pilot.config;
+    let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
+        .with_connect_timeout(config.connect_timeout());
+    // The check of a bucket can take a while.
+    let patience = 3 * config.election_timeout
+        + proposed.map(|_| config.request_timeout()).unwrap_or_default();
+    let mut members = Vec::from_iter(pilot.cluster().1.current.values().cloned());
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    let ask = |member: Member| async move {
+        let asked = ReportRequest { member: member.id, proposed: proposed.cloned() };
+        let report = match member.peer_urls.first().and_then(|url| url.parse::<Url>().ok()) {
+            _ if member.id == pilot.handle.identity().node.0 => Ok(report(pilot, asked).await),
+            Some(url) => {
+                Contact { connector, url: &url, address: None, patience }
+                    .send(PATH, Some(json(&asked)))
+                    .await
+            }
+            None => Err("it has no valid peer URL".to_owned()),
+        };
+        let report = report.map_err(|why| format!("does not respond: {why}")).and_then(|it| {
+            it.map_err(|status| match status.code() {
+                Code::Unimplemented => "is starting, or runs an older release".to_owned(),
+                _ => status.message().to_owned(),
+            })
+        });
+        (member, report)
+    };
+    join_all(members.into_iter().map(ask)).await
+}
+
+/// Whether the reports of a majority of the voters meet a condition.
+pub(crate) fn has_majority(
+    survey: &Survey,
+    meets: impl Fn(&Member, &MemberReport) -> bool,
+) -> bool {
+    let voters = || survey.iter().filter(|(member, _)| !member.is_learner);
+    let fitting =
+        voters().filter(|(member, report)| report.as_ref().is_ok_and(|it| meets(member, it)));
+    2 * fitting.count() > voters().count()
+}
+
+/// The name of a member, or its ID if it has not started yet.
+pub(crate) fn label(member: &Member) -> String {
+    if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+pub(crate) async fn respond(pilot: &Pilot, body: Body) -> Result<MemberReport, Status> {
+    let mut report = report(pilot, request(body).await?).await?;
+    if pilot.config.peer_tls.trusted.is_none() {
+        // Anyone may have asked.
+        report.settings.retain(|name, _| !name.starts_with("backup-"));
+    }
+    Ok(report)
+}
+
+async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Status> {
+    if asked.member != pilot.handle.identity().node.0 {
+        return Err(Status::not_found("another member has its address"));
+    }
+    // This catches up if possible. Without a quorum, the report still shows what the member uses.
+    pilot.has_quorum().await;
+    let effective = pilot.effective_config().map_err(Status::internal)?;
+    let mut report =
+        MemberReport { settings: effective.live_settings(), ..MemberReport::default() };
+    if let Some(proposed) = &asked.proposed {
+        report.objection = check_settings(pilot, &effective, proposed).await.err();
+    }
+    let Ok(directory) = pilot.machine_dir() else { return Ok(report) };
+    let (state, (registry, _), listeners) = (pilot.ca_state()?, pilot.cluster(), &pilot.listeners);
+    let old_ca =
+        state.next.as_ref().and_then(|_| bundle::parse(&state.current[0]).into_iter().next());
+    for certificate in [&listeners.clients, &listeners.metrics].map(|it| it.connected()).concat() {
+        let serial = certificate.serial();
+        report.clients.push(ConnectedClient {
+            user: certificate.names().common_name,
+            expires: unix_seconds(certificate.validity()[1]),
+            is_machine: registry
+                .machines
+                .iter()
+                .any(|it| serial.starts_with(&pki::serial_prefix(&it.hash))),
+            is_old: old_ca.as_ref().is_some_and(|ca| certificate.is_signed_by(ca)),
+            serial,
+        });
+    }
+    report.clients.sort_by_key(|client| (!client.is_old, client.expires));
+    report.clients.truncate(CLIENTS_MAX);
+    Ok(MemberReport {
+        flags: pilot.config.cluster.autopilot.inherited_flags.clone(),
+        ca_version: state.version,
+        has_all_keys: pilot.complete_keyring().is_ok(),
+        uses_newest_cas: directory.is_certified_by(state.newest()),
+        own_keys: pilot.run.peer_keys.lock().clone(),
+        peer_keys: listeners.peers.connected().iter().map(ParsedCertificate::public_key).collect(),
+        ..report
+    })
+}
+
+/// Checks only what would change, so that one broken setting does not keep another from a fix.
+async fn check_settings(
+    pilot: &Pilot,
+    present: &Config,
+    proposed: &Variables,
+) -> Result<(), String> {
+    let next = pilot.config_with(proposed.clone())?;
+    let (before, after) = (present.live_settings(), next.live_settings());
+    let size = pilot.handle.peek(|state| state.size());
+    if let Some(quota) =
+        next.quota_bytes.filter(|it| *it <= size && Some(*it) != present.quota_bytes)
+    {
+        return Err(format!(
+            "a quota of {quota} bytes would stop all writes, because {size} are in use"
+        ));
+    }
+    if before["tls-san"] != after["tls-san"]
+        && let (Ok(keyring), Ok(directory)) = (pilot.keyring(), pilot.machine_dir())
+    {
+        let credential = directory.credential()?;
+        keyring.check(&credential, &profile(&next, &credential)?)?;
+    }
+    let has_changed =
+        ["backup-encrypt-to", "backup-target"].iter().any(|it| before[*it] != after[*it]);
+    match next.cluster.autopilot.backups.filter(|_| has_changed) {
+        None => Ok(()),
+        #[cfg(feature = "backups")]
+        Some(backups) => crate::backups::check_new_target(pilot, backups).await,
+        #[cfg(not(feature = "backups"))]
+        Some(_) => Err("it was built without the feature `backups`".to_owned()),
+    }
+}

@@ -1,0 +1,89 @@
+//! Which flags pass from a cluster of `etcdd init` to a machine that joins or restores it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use urls::Urls;
+
+use crate::flags::{AUTOPILOT_DEFAULTS, Settings};
+use crate::table::find;
+
+/// The flags that `init` and `join` set, unless the operator does.
+pub const INIT_DEFAULTS: [(&str, &str); 3] = [
+    ("auto-compaction-retention", "1h"),
+    ("corrupt-check-time", "1h"),
+    ("feature-gates", "InitialCorruptCheck=true,CompactHashCheck=true"),
+];
+
+/// The flags that describe one machine or one start, or that `init` and `join` set themselves.
+/// A name that ends with `*` is a prefix.
+const LOCAL: &str = "advertise-client-urls autopilot autopilot-founders autopilot-restore* backend \
+    backup-identity-file backup-spill-dir cert-file client-cert-auth client-cert-file \
+    client-key-file config-file data-dir discovery-* distributed-tracing-instance-id \
+    enable-log-rotation force-new-cluster* initial-advertise-peer-urls initial-cluster \
+    initial-cluster-state journal* key-file leader-priority learner-serves listen-client-urls \
+    listen-peer-urls log-outputs log-rotation-config-json machine-dir memory-* name peer-cert-file \
+    peer-client-* peer-key-file peer-skip-client-san-verification peer-trusted-ca-file raft-log \
+    root-password-file trusted-ca-file wal-dir";
+
+/// Whether other machines get a flag with this value.
+#[must_use]
+pub fn is_inherited(name: &str, value: &str) -> bool {
+    let is_any = |host: &str| host.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
+    let fits_any_machine =
+        || Urls::parse_list(value).is_ok_and(|urls| urls.iter().all(|url| is_any(url.host())));
+    !LOCAL.split(' ').any(|pattern| matches(pattern, name))
+        && (!name.starts_with("listen-") || fits_any_machine())
+}
+
+/// What to write instead of a variable that looks like a flag, but that no member reads.
+#[must_use]
+pub fn intended_variable(name: &str) -> Option<String> {
+    let lower = name.to_lowercase().replace('_', "-");
+    let flag =
+        ["etcdd-", "etcd-", "-"].iter().fold(&*lower, |it, prefix| it.trim_start_matches(prefix));
+    let variable = format!("ETCD_{}", find(flag)?.name.to_uppercase().replace('-', "_"));
+    (variable != name).then_some(variable)
+}
+
+/// What a joining machine needs on top of its defaults to run with these settings.
+pub(crate) fn inherited_flags(settings: &Settings) -> BTreeMap<String, String> {
+    let removed = INIT_DEFAULTS.iter().filter_map(|(name, _)| Some((*name, find(name)?.default)));
+    let given = settings.texts.iter().map(|(name, text)| (*name, text.as_str()));
+    let flags = BTreeMap::from_iter(removed.chain(given)).into_iter().filter(|flag| {
+        is_inherited(flag.0, flag.1)
+            && !INIT_DEFAULTS.contains(flag)
+            && !AUTOPILOT_DEFAULTS.contains(flag)
+    });
+    flags.map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::secrets::SECRETS;
+    use crate::table::FLAGS;
+
+    #[test]
+    fn secrets_and_the_addresses_of_one_machine_are_not_inherited() {
+        for pattern in LOCAL.split(' ') {
+            assert!(FLAGS.iter().any(|flag| matches(pattern, flag.name)), "{pattern}");
+        }
+        assert!(!SECRETS.iter().any(|name| is_inherited(name, "")));
+        assert!(!is_inherited("listen-metrics-urls", "http://10.0.0.1:2381"));
+        assert!(is_inherited("listen-metrics-urls", "http://0.0.0.0:2381"));
+        assert!(is_inherited("backend-batch-limit", "1"));
+    }
+
+    #[test]
+    fn flags_in_the_wrong_form_are_recognized() {
+        for name in ["--log-level", "log-level", "ETCDD_LOG_LEVEL", "etcd_log_level"] {
+            assert_eq!(intended_variable(name).as_deref(), Some("ETCD_LOG_LEVEL"), "{name}");
+        }
+        assert_eq!(["ETCD_LOG_LEVEL", "AWS_REGION"].map(intended_variable), [None, None]);
+    }
+}

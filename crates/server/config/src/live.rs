@@ -1,0 +1,99 @@
+//! The settings that `etcdctl config set` changes while members run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use go::format_duration;
+
+use crate::autopilot::{AutopilotConfig, canonical_host};
+use crate::compaction::AutoCompaction;
+use crate::config::{Config, quota};
+use crate::flags::Settings;
+
+#[doc(hidden)]
+impl Config {
+    /// The names of the flags that can change without a restart, and their values.
+    #[must_use]
+    pub fn live_settings(&self) -> BTreeMap<String, String> {
+        let (mode, retention) = match self.auto_compaction {
+            // The mode has no effect then.
+            disabled if disabled.retention().is_none() => ("periodic", "0".to_owned()),
+            AutoCompaction::Periodic(period) => ("periodic", format_duration(period)),
+            AutoCompaction::Revision(kept) => ("revision", kept.to_string()),
+        };
+        let autopilot = &self.cluster.autopilot;
+        let backups = autopilot.backups.as_ref().filter(|it| it.saves);
+        let values = [
+            ("auto-compaction-mode", Some(mode.to_owned())),
+            ("auto-compaction-retention", Some(retention)),
+            ("backup-encrypt-to", backups.map(|it| joined(&it.recipients))),
+            ("backup-interval", backups.map(|it| format_duration(it.interval))),
+            ("backup-keep-for", backups.map(|it| format_duration(it.keep_for))),
+            ("backup-target", backups.map(|it| it.target.clone())),
+            (
+                "quota-backend-bytes",
+                Some(self.quota_bytes.map_or("-1".into(), |it| it.to_string())),
+            ),
+            ("tls-san", Some(joined(&autopilot.sans))),
+        ];
+        values.map(|(name, value)| (name.to_owned(), value.unwrap_or_default())).into()
+    }
+
+    /// This configuration with other values for some [live settings](Self::live_settings).
+    pub fn with_live_settings(&self, changed: &BTreeMap<String, String>) -> Result<Self, String> {
+        let (mut values, mut config) = (self.live_settings(), self.clone());
+        if changed.is_empty() {
+            return Ok(config);
+        }
+        self.check_live_names(changed.keys())?;
+        values.retain(|_, value| !value.is_empty());
+        values.extend(changed.clone());
+        let mut settings = Settings::defaults();
+        let arguments = values.iter().map(|(name, value)| format!("--{name}={value}"));
+        settings.take_arguments(arguments).map_err(|error| error.to_string())?;
+        config.quota_bytes = quota(settings.int("quota-backend-bytes"));
+        config.auto_compaction =
+            AutoCompaction::from_settings(&settings).map_err(|error| error.to_string())?;
+        let AutopilotConfig { backups, sans, .. } = AutopilotConfig::read(&settings)?;
+        (config.cluster.autopilot.backups, config.cluster.autopilot.sans) = (backups, sans);
+        Ok(config)
+    }
+
+    /// Fails unless these are the names of live settings.
+    pub fn check_live_names<'a>(
+        &self,
+        mut names: impl Iterator<Item = &'a String>,
+    ) -> Result<(), String> {
+        let known = self.live_settings();
+        let Some(name) = names.find(|name| !known.contains_key(*name)) else { return Ok(()) };
+        Err(format!(
+            "{name:?} is not a shared setting; these are: {}",
+            joined(known.keys()).replace(',', ", ")
+        ))
+    }
+
+    /// The SANs that the member's server certificate needs.
+    #[must_use]
+    pub fn server_names(&self, own_host: &str) -> BTreeSet<String> {
+        let advertised = self.advertise_client_urls.iter().filter(|url| !url.is_unix());
+        let hosts = advertised.map(urls::Url::host).chain([own_host]).map(canonical_host);
+        hosts.chain(self.cluster.autopilot.sans.clone()).collect()
+    }
+}
+
+/// Refuses a retention such as `1h` in the mode `revision`, where etcd takes it as nanoseconds.
+pub fn check_retention(flags: &BTreeMap<String, String>) -> Result<(), String> {
+    let is_count =
+        flags.get("auto-compaction-retention").is_some_and(|it| it.parse::<u64>().is_ok());
+    if flags.get("auto-compaction-mode").is_some_and(|mode| mode == "revision") && !is_count {
+        return Err(
+            "auto-compaction-mode=revision needs auto-compaction-retention with a number of \
+                    revisions, such as 10000"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+fn joined<'a>(items: impl IntoIterator<Item = &'a String>) -> String {
+    Vec::from_iter(items.into_iter().map(String::as_str).collect::<BTreeSet<_>>()).join(",")
+}

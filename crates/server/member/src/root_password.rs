@@ -1,0 +1,61 @@
+//! `--root-password-file`: enables authentication before the member serves its first client.
+
+use std::time::Duration;
+
+use api::Api;
+use config::{Config, Error};
+use host::Handle;
+use proto::etcdserverpb as pb;
+use services::{Caller, Services, Status};
+use state::auth::ROOT;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+/// The pause after a failed attempt. Another member needs less time for its own.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The password, without a line break at its end.
+pub(crate) fn read(config: &Config) -> Result<Option<String>, Error> {
+    let password = config.cluster.root_password_file.as_deref().map(pki::read_password).transpose();
+    password.map_err(|error| Error::Bootstrap(format!("--root-password-file: {error}")))
+}
+
+/// Returns when authentication is enabled, or when the member has stopped. Other members may do
+/// the same at the same time, so a failed attempt is usual.
+pub(crate) async fn enable_auth(handle: &Handle, api: &Api, password: &str) {
+    let services = api.services_as_root();
+    while !handle.published().auth.is_enabled() {
+        let Err(status) = attempt(handle, &services, password).await else {
+            return info!("enabled authentication with --root-password-file");
+        };
+        warn!("error" = status.message(), "serving no clients until authentication is enabled");
+        if timeout(RETRY_AFTER, handle.stopped()).await.is_ok() {
+            return;
+        }
+    }
+}
+
+async fn attempt(handle: &Handle, services: &Services, password: &str) -> Result<(), Status> {
+    let (auth, caller, known) =
+        (&services.auth, &Caller::default(), handle.published().auth.clone());
+    let (name, password) = (ROOT.to_owned(), password.to_owned());
+    if known.users().any(|user| user == ROOT) {
+        auth.user_change_password(
+            caller,
+            pb::AuthUserChangePasswordRequest { name, password, ..Default::default() },
+        )
+        .await?;
+    } else {
+        auth.user_add(caller, pb::AuthUserAddRequest { name, password, ..Default::default() })
+            .await?;
+    }
+    if known.roles().all(|role| role != ROOT) {
+        auth.role_add(caller, pb::AuthRoleAddRequest { name: ROOT.into() }).await?;
+    }
+    auth.user_grant_role(
+        caller,
+        pb::AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() },
+    )
+    .await?;
+    auth.auth_enable(caller, pb::AuthEnableRequest {}).await.map(drop)
+}

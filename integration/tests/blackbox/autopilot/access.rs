@@ -1,0 +1,166 @@
+//! Who may use each of etcdd's own RPCs, and each endpoint of the autopilot.
+
+use std::collections::BTreeSet;
+
+use harness::until;
+use integration::Machine;
+use proto::{Method, OwnMethod};
+use tonic::client::Grpc;
+use tonic::{Code, Request};
+use tonic_prost::ProstCodec;
+
+use super::check_fails;
+use super::identities::{Identity, exchange};
+
+/// The callers that may make a call with authentication, and those that may without it:
+///
+/// - with a certificate: `r`oot.pem, an `a`dministrator, a `u`ser, one with `n`o CN, a `p`eer
+/// - without: the password of an `A`dministrator or a `U`ser, or nothing (`0`)
+const RPCS: &str = "
+    autopilot.v1.Autopilot/BackupFacts       raA    raun
+    autopilot.v1.Autopilot/BackupFacts+keys  raA    ra
+    autopilot.v1.Autopilot/CertIssue         raA    ra
+    autopilot.v1.Autopilot/CertRevoke        raA    ra
+    autopilot.v1.Autopilot/Configure         raA    raun
+    autopilot.v1.Autopilot/Drain             raA    raun
+    autopilot.v1.Autopilot/Events            raA    raun
+    autopilot.v1.Autopilot/Status            raA    raun
+    autopilot.v1.Autopilot/TokenCreate       raA    ra
+    autopilot.v1.Autopilot/TokenRevoke       raA    ra
+    autopilot.v1.Ca/Rotate                   raA    ra
+    autopilot.v1.Ca/Status                   raA    ra
+    autopilot.v1.Config/Get                  raA    ra
+    autopilot.v1.Config/Set                  raA    ra
+    inspect.v1.Inspect/Top                   raA    raun
+    inspect.v1.Inspect/Usage                 raA    raun
+    limits.v1.Limits/Change                  raA    raun
+    limits.v1.Limits/List                    raA    raun
+    migrate.v1.Migrate/Finish                raA    raun
+    migrate.v1.Migrate/Hash                  raA    raun
+    migrate.v1.Migrate/Reopen                raA    raun
+    migrate.v1.Migrate/Status                raA    raun
+    repair.v1.Repair/Member                  raA    raun
+    upgrade.v1.Upgrade/Finish                raA    raun
+    upgrade.v1.Upgrade/FormerHash            raA    raun
+    upgrade.v1.Upgrade/Status                raunAU raun";
+
+/// The endpoints of the peer port that need a peer's certificate.
+const FOR_PEERS: [&str; 4] =
+    ["GET /autopilot", "PUT /autopilot/members", "PUT /autopilot/report", "GET /timeline"];
+
+/// The endpoints for guests, and what they tell one that has no valid secret.
+const FOR_GUESTS: [(&str, &str, &str); 3] = [
+    ("GET /authority", "", "BEGIN CERTIFICATE"),
+    ("PUT /certificates", r#"{WHO, "keys": [[], [], []], "replaces": true}"#, "does not know"),
+    ("PUT /address", r#"[{WHO}, "commit"]"#, "does not know"),
+];
+
+const STRANGER: &str =
+    r#""credential": {"secret": "x", "name": "a", "peer_url": "https://a.invalid:1"}"#;
+
+/// The first field of `UsageRequest`, and the second of `BackupFactsRequest`. Others stay empty.
+#[derive(prost::Message)]
+struct AnyRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bool, tag = "2")]
+    wants_authorities: bool,
+}
+
+struct Caller {
+    letter: char,
+    identity: Identity,
+    token: Option<String>,
+}
+
+#[test]
+fn each_rpc_and_endpoint_serves_only_the_callers_in_the_table() {
+    let mut a = Machine::new("a");
+    a.init(&["--", "--client-cert-optional", "--bcrypt-cost=4"]);
+    let (callers, etcdctl) = (callers(&a), a.etcdctl());
+    let rows = Vec::from_iter(RPCS.trim().lines().map(|it| Vec::from_iter(it.split_whitespace())));
+    let paths = Method::all().map(Method::path).chain(OwnMethod::all().map(OwnMethod::path));
+    assert_eq!(
+        BTreeSet::from_iter(paths.filter_map(|path| path.strip_prefix("/etcdd."))),
+        rows.iter().map(|row| row[0].trim_end_matches("+keys")).collect()
+    );
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    for column in [1, 2] {
+        for row in &rows {
+            let served = callers.iter().filter(|it| runtime.block_on(is_served(&a, it, row[0])));
+            assert_eq!(String::from_iter(served.map(|it| it.letter)), row[column], "{row:?}");
+        }
+        callers.iter().for_each(|caller| check_peer_port(&a, caller));
+        etcdctl.run(&["auth", "disable"]);
+        until("a closed port", || Identity::of_file(None).request(&a, "GET /version", "").is_err());
+    }
+    let user = a.issue("user", &a);
+    user.run(&["put", "any", "1"]);
+    assert_eq!(user.json(&["token", "list"]), serde_json::json!([]));
+    for line in ["user grant-role user root", "user add other:secret", "auth enable"] {
+        check_fails(&user, line, "even while authentication is disabled");
+    }
+}
+
+fn callers(machine: &Machine) -> Vec<Caller> {
+    let anonymous = || Identity::of_file(None);
+    let [admin, user] =
+        [("admin", "--role=root"), ("user", "--prefix=app/")].map(|(name, grant)| {
+            machine.etcdctl().run(&["user", "add", &format!("{name}:secret")]);
+            let body = format!(r#"{{"name": "{name}", "password": "secret"}}"#);
+            let response = anonymous()
+                .request(machine, "POST /v3/auth/authenticate", &body)
+                .expect("no certificate is needed");
+            (
+                Identity::issue(machine, name, &[grant]),
+                response.rsplit('"').nth(1).map(str::to_owned),
+            )
+        });
+    let callers = [
+        ('r', Identity::of_file(Some(machine.file("root.pem"))), None),
+        ('a', admin.0, None),
+        ('u', user.0, None),
+        ('n', Identity::issue(machine, "root", &["--no-common-name"]), None),
+        ('p', Identity::of_file(Some(machine.file("peer.pem"))), None),
+        ('A', anonymous(), admin.1),
+        ('U', anonymous(), user.1),
+        ('0', anonymous(), None),
+    ];
+    callers.map(|(letter, identity, token)| Caller { letter, identity, token }).into()
+}
+
+/// Whether a call passes the checks of its caller.
+async fn is_served(machine: &Machine, caller: &Caller, name: &str) -> bool {
+    let key = if name.ends_with("/Usage") { "other".into() } else { Vec::new() };
+    let mut request = Request::new(AnyRequest { key, wants_authorities: name.ends_with("+keys") });
+    if let Some(token) = &caller.token {
+        request.metadata_mut().insert("token", token.parse().expect("it is ASCII"));
+    }
+    let path = format!("/etcdd.{}", name.trim_end_matches("+keys")).parse().expect("a path");
+    let mut grpc = Grpc::new(caller.identity.channel(&machine.url()));
+    grpc.ready().await.expect("the channel is lazy");
+    let outcome = grpc.server_streaming(request, path, ProstCodec::<_, ()>::default()).await;
+    !outcome.is_err_and(|status| {
+        let is_of_transport = std::error::Error::source(&status).is_some();
+        is_of_transport
+            || status.code() == Code::PermissionDenied
+            || status.message().contains("user name is empty")
+    })
+}
+
+fn check_peer_port(machine: &Machine, Caller { letter, identity, .. }: &Caller) {
+    let identity = Identity(tls::Settings { trusts_any_server: true, ..identity.0.clone() });
+    let request = |protocol: &str, head: &str, body: &str| {
+        exchange(identity.connect(&machine.host, machine.port + 1, protocol)?, head, body)
+    };
+    let exists = |response: Result<String, String>| response.is_ok_and(|it| !it.starts_with("404"));
+    for head in FOR_PEERS {
+        assert_eq!(exists(request("http/1.1", head, "")), *letter == 'p', "{letter} {head}");
+        assert!(!exists(request("etcdd-join", head, "")), "{letter} {head}");
+        assert!(!exists(identity.request(machine, head, "")), "{letter} {head}");
+    }
+    for (head, body, expected) in FOR_GUESTS {
+        let response = request("etcdd-join", head, &body.replace("WHO", STRANGER)).expect(head);
+        assert!(response.contains(expected) && !response.contains("KEY"), "{response}");
+    }
+}

@@ -1,0 +1,280 @@
+//! CA rotation.
+
+use std::fs;
+use std::io::Write;
+use std::process::Command;
+
+use harness::{READY_LINE, until};
+use integration::{Machine, PATIENCE, Release, Server, eventually, succeed};
+use proto::etcdserverpb::PutRequest;
+use proto::etcdserverpb::kv_client::KvClient;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+use super::identities::{Identity, cert_issue, certify, exchange};
+use super::{
+    RECIPIENT, check_fails, identity_files, put_and_wait_for_backup, three_machines, wait_for_line,
+    wait_for_roles,
+};
+
+/// What the holder of a machine's present CA key can sign.
+fn forge(machine: &Machine, ca: &str) -> Identity {
+    let [certificate, key] = ["crt", "key"].map(|it| machine.file(&format!("{ca}.{it}")));
+    let file = machine.folder.path().join(format!("forged-{ca}"));
+    Identity::of_file(Some(certify(file, "root", Some([&certificate, &key]), &[])))
+}
+
+/// Writes through each member while `steps` runs, on one connection and on new ones.
+fn without_failures(machines: &[&Machine], user: &Identity, steps: impl FnOnce()) {
+    let (runtime, (stop, stopped)) =
+        (Runtime::new().expect("threads start"), watch::channel(false));
+    let write = |machine: &&Machine| {
+        let (user, url, stopped) = (user.clone(), machine.url(), stopped.clone());
+        runtime.spawn(async move {
+            let (kept, mut is_last) = (user.channel(&url), false);
+            while !is_last {
+                is_last = *stopped.borrow();
+                for channel in [kept.clone(), user.channel(&url)] {
+                    KvClient::new(channel)
+                        .put(PutRequest { key: "app/".into(), ..Default::default() })
+                        .await
+                        .expect(&url);
+                }
+            }
+        })
+    };
+    let writers = Vec::from_iter(machines.iter().map(write));
+    steps();
+    stop.send_replace(true);
+    writers.into_iter().for_each(|writer| runtime.block_on(writer).expect("no request fails"));
+}
+
+#[test]
+fn a_rotation_fails_no_request_and_ends_the_old_keys_and_tokens() {
+    let (([a, mut b, c], token), mut d) = (three_machines(&[]), Machine::new("d"));
+    let (user, etcdctl) = (Identity::issue(&a, "user", &["--prefix=app/"]), a.etcdctl());
+    let (as_root, as_peer) = (forge(&c, "ca"), forge(&c, "peer-ca"));
+    let connect_peer = || as_peer.connect(&a.host, a.port + 1, "http/1.1").unwrap();
+    assert!(as_root.can_put(&a) && exchange(connect_peer(), "GET /members", "").is_ok());
+    check_fails(&etcdctl, "ca finish", "no rotation");
+    without_failures(&[&a, &b, &c], &user, || {
+        etcdctl.run(&["ca", "start"]);
+        check_fails(&etcdctl, "ca reissue", &format!("revoke certificate {}", user.serial()));
+        cert_issue(&a, "user", &["--renew"]);
+        check_fails(&etcdctl, "ca reissue", "uses old certificate");
+    });
+    check_fails(&etcdctl, "ca abort", "has a certificate from the new CA");
+    check_fails(&etcdctl, "ca finish", "ca reissue");
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+    d.spawn(&["join", &token]);
+    wait_for_roles(&etcdctl, "a b c", "d");
+
+    let mut held = connect_peer();
+    without_failures(&[&a, &b, &c, &d], &user, || {
+        for step in ["start", "reissue", "reissue", "finish", "finish"] {
+            d.etcdctl().run(&["ca", step]);
+            if step == "reissue" {
+                held = connect_peer();
+                held.flush().unwrap();
+            }
+        }
+        assert_eq!(cert_issue(&a, "user", &["--renew"])["changed"], true);
+    });
+    assert!([&a, &b, &c, &d].iter().all(|machine| !as_root.can_put(machine)));
+    assert!([held, connect_peer()].into_iter().all(|it| exchange(it, "GET /members", "").is_err()));
+    for file in [user.files()[0].clone().into(), c.file("ca.key"), d.file("peer-ca.crt")] {
+        assert_eq!(fs::read_to_string(file).unwrap().matches("BEGIN").count(), 1);
+    }
+    Machine::new("e").check_refused(&["join", &token], "before a CA rotation");
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+}
+
+#[test]
+fn a_member_that_was_down_throughout_returns_with_a_new_token() {
+    let ([a, _b, mut c], _) = three_machines(&[]);
+    let (etcdctl, members) = (a.etcdctl(), a.etcdctl().run(&["member", "list"]));
+    c.stop();
+    for step in ["start", "abort", "start"] {
+        etcdctl.run(&["ca", step]);
+    }
+    for step in ["reissue", "finish"] {
+        check_fails(&etcdctl, &format!("ca {step}"), "member \"c\": does not respond");
+        etcdctl.run(&["ca", step, "--force"]);
+    }
+    c.spawn(&["join"]).wait_for("missed a CA rotation");
+    c.spawn(&["join", etcdctl.run(&["token", "create"]).trim()]).wait_for(READY_LINE);
+    assert_eq!(c.etcdctl().run(&["member", "list"]), members);
+    assert_eq!(c.etcdctl().json(&["ca", "status"])["ready"], true);
+}
+
+#[test]
+fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
+    let (mut a, backups) = (Machine::new("a"), TempDir::new().unwrap());
+    let ([key, _], target) = (identity_files(a.folder.path()), backups.path().to_str().unwrap());
+    a.init(&[
+        "--",
+        "--backup-target",
+        target,
+        "--backup-interval=1s",
+        "--backup-encrypt-to",
+        RECIPIENT,
+    ]);
+    let (etcdctl, old, older) = (a.etcdctl(), forge(&a, "ca"), a.folder.path().join("older"));
+    put_and_wait_for_backup(&etcdctl, "before", target);
+    etcdctl.run(&["backup", "save", older.to_str().unwrap(), "--encrypt-to", RECIPIENT]);
+    for step in ["start", "reissue", "finish"] {
+        etcdctl.run(&["ca", step]);
+    }
+    let new = Identity::issue(&a, "root", &[]);
+    put_and_wait_for_backup(&etcdctl, "after", target);
+    fs::remove_dir_all(a.stop().file("data")).unwrap();
+    let older = older.to_str().unwrap();
+    for (machine, source, has_new) in [
+        (&mut Machine::new("b"), target, true),
+        (&mut Machine::new("c"), older, false),
+        (&mut a, older, true),
+    ] {
+        let own = TempDir::new().unwrap();
+        let restore = ["--restore", source, "--number=1", "--identity-file", &key];
+        machine.init(
+            &[&restore[..], &["--", "--backup-target", own.path().to_str().unwrap()]].concat(),
+        );
+        assert_eq!([new.can_put(machine), old.can_put(machine)], [has_new, !has_new]);
+        machine.etcdctl().run(&["ca", "start"]);
+        machine.stop();
+    }
+}
+
+#[test]
+fn machines_of_release_0_1_3_gain_rotation_and_settings_at_upgrade_finish() {
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(Machine::new);
+    let old = Server::of_release(Release::V0_1_3).path;
+    (a.program, c.program) = (old.clone(), old);
+    let token = a.init(&["--voters=1"]);
+    let [kept, deleted] = ["kept", "deleted"].map(|it| Identity::issue(&a, it, &["--prefix=app/"]));
+    a.etcdctl().run(&["user", "delete", "deleted"]);
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+    let first = Identity::of_file(Some(b.folder.path().join("first.pem")));
+    fs::copy(b.file("root.pem"), b.folder.path().join("first.pem")).unwrap();
+    a.program.clone_from(&b.program);
+    a.stop().spawn(&["init"]).wait_for(READY_LINE);
+    c.spawn(&["join", &token]).wait_for(READY_LINE);
+    let etcdctl = a.etcdctl();
+    for line in ["ca start", "config set tls-san=a.example"] {
+        check_fails(&etcdctl, line, "upgrade finish");
+    }
+    c.program.clone_from(&b.program);
+    c.stop().spawn(&["join"]).wait_for(READY_LINE);
+    eventually(PATIENCE, "the upgrade", || etcdctl.attempt(&["upgrade", "finish"]));
+    wait_for_line(&etcdctl, &["cert", "list"], &[&deleted.serial(), "revoked"]);
+
+    etcdctl.run(&["config", "set", "tls-san=a.example"]);
+    let second = Identity::of_file(Some(b.file("root.pem")));
+    until("a new serial number", || second.serial() != first.serial());
+    assert!(first.can_put(&a) && second.can_put(&a));
+    let status = etcdctl.json(&["autopilot", "status"]);
+    let removal =
+        etcdctl.output(&["member", "remove", status["members"][1]["id"].as_str().unwrap()], "");
+    assert!(String::from_utf8_lossy(&removal.stderr).contains("etcdctl ca start"));
+    until("the revocation", || !first.can_put(&a) && !second.can_put(&a));
+    for step in ["start", "reissue", "finish"] {
+        etcdctl.run(&["ca", step]);
+        cert_issue(&a, "kept", &["--renew"]);
+        assert!(kept.can_put(&c));
+    }
+}
+
+#[test]
+fn a_restore_keeps_removed_machines_out_and_can_revoke_later_certificates() {
+    let ([mut a, mut b], backups) = (["a", "b"].map(Machine::new), TempDir::new().unwrap());
+    let ([key, _], target) = (identity_files(a.folder.path()), backups.path().to_str().unwrap());
+    let (token, etcdctl) = (a.init(&["--voters=1"]), a.etcdctl());
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+    let names = ["kept", "named", "numbered", "deleted", "stale"];
+    let [kept, named, numbered, deleted, stale] =
+        names.map(|name| Identity::issue(&a, name, &["--prefix=app/"]));
+    etcdctl.run(&["backup", "save", target, "--encrypt-to", RECIPIENT]);
+    etcdctl.run(&["ca", "start"]);
+    fs::remove_dir_all(b.stop().file("data")).unwrap();
+    etcdctl.remove_member(
+        etcdctl.json(&["autopilot", "status"])["members"][1]["id"].as_str().unwrap(),
+    );
+    for name in &names[..4] {
+        cert_issue(&a, name, &["--renew"]);
+    }
+    for step in ["reissue", "finish"] {
+        etcdctl.run(&["ca", step, "--force"]);
+    }
+    fs::remove_dir_all(a.stop().file("data")).unwrap();
+    a.init(&["--restore", target, "--identity-file", &key]);
+    b.spawn(&["join"]).wait_for("its credential is revoked");
+    assert!(etcdctl.json(&["token", "list"])[1].is_null());
+
+    assert!([&named, &numbered, &deleted].iter().all(|user| user.can_put(&a)));
+    etcdctl.run(&["cert", "revoke", "named"]);
+    etcdctl.run(&["cert", "revoke", &numbered.serial()]);
+    for line in
+        ["user delete deleted", "user add deleted --no-password", "user grant-role deleted root"]
+    {
+        etcdctl.run(&Vec::from_iter(line.split(' ')));
+    }
+    assert!([&named, &numbered, &deleted].iter().all(|user| !user.can_put(&a)));
+    check_fails(
+        &etcdctl,
+        &format!("cert issue named --renew --dir={}", a.folder.path().display()),
+        "is revoked",
+    );
+    for (name, flag, user) in
+        [("kept", "--renew", kept), ("stale", "--renew", stale), ("named", "--life=1d", named)]
+    {
+        cert_issue(&a, name, &[flag]);
+        until(name, || user.can_put(&a));
+        assert!(etcdctl.run(&["cert", "list"]).contains(&user.serial()));
+    }
+}
+
+#[test]
+fn a_voter_that_missed_a_rotation_completes_the_quorum_with_copied_keys() {
+    let ([mut a, b, mut c], _) = three_machines(&[]);
+    c.stop();
+    for step in ["start", "reissue", "finish"] {
+        a.etcdctl().run(&["ca", step, "--force"]);
+    }
+    a.process = None;
+    for name in ["ca.json", "ca.key", "peer-ca.key"] {
+        fs::copy(b.file(name), c.file(name)).unwrap();
+    }
+    c.spawn(&["join"]).wait_for(READY_LINE);
+    c.etcdctl().run(&["put", "key", "1"]);
+}
+
+#[test]
+fn an_expired_ca_is_replaced_on_one_voter() {
+    let ([a, b, c], _) = three_machines(&[]);
+    let (user, expired) =
+        (Identity::issue(&a, "user", &["--prefix=app/"]), a.folder.path().join("expired"));
+    let mut openssl = Command::new(harness::installed("bin/openssl"));
+    openssl
+        .args(["x509", "-days", "0", "-in"])
+        .arg(a.file("ca.crt"))
+        .arg("-key")
+        .arg(a.file("ca.key"));
+    succeed(openssl.arg("-out").arg(&expired));
+    for machine in [&a, &b, &c] {
+        fs::copy(&expired, machine.file("ca.crt")).unwrap();
+    }
+    until("the expiry", || !user.can_put(&b));
+    let ca = certify(b.folder.path().join("new"), "New", None, &["basicConstraints=CA:TRUE"]);
+    let ca = ca.to_str().unwrap();
+    succeed(&mut b.command(&[
+        "init",
+        "--start=false",
+        "--authority-cert",
+        ca,
+        "--authority-key",
+        ca,
+    ]));
+    cert_issue(&a, "user", &["--renew"]);
+    until("the new CA", || [&a, &b, &c].iter().all(|machine| user.can_put(machine)));
+}

@@ -1,0 +1,130 @@
+//! `etcdctl config`, and the flags that machines inherit.
+
+use std::fs;
+
+use harness::{READY_LINE, free_address, until};
+use integration::{Machine, succeed};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::identities::Identity;
+use super::{
+    RECIPIENT, append_setting, check_fails, identity_files, put_and_wait_for_backup, wait_for_line,
+};
+
+const QUOTA: &str = "quota-backend-bytes";
+
+fn value(machine: &Machine, name: &str) -> String {
+    let rows = machine.etcdctl().json(&["config", "get", name]);
+    assert!(rows[1].is_null(), "{rows}");
+    rows[0]["value"].as_str().expect("a text").to_owned()
+}
+
+#[test]
+fn the_quota_compaction_and_sans_change_without_a_restart() {
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let token = a.init(&["--voters=1", "--", "--quota-backend-bytes=500000"]);
+    b.spawn(&["join", &token, "--tls-san=b.example"]).wait_for(READY_LINE);
+    let (etcdctl, large) = (b.etcdctl(), "x".repeat(600_000));
+    assert!(etcdctl.attempt_with_input(&["put", "key"], &large).unwrap_err().contains("space"));
+    let report = String::from_utf8(etcdctl.output(&["doctor"], "").stdout).unwrap();
+    for text in ["--tls-san differs", "config set quota-backend-bytes=1000000"] {
+        assert!(report.contains(text), "{report}");
+    }
+    assert_eq!(
+        etcdctl.json(&["config", "set", QUOTA, "9000000"]),
+        json!([{ "name": QUOTA, "value": "9000000", "source": "cluster", "members": "a, b" }])
+    );
+    etcdctl.run(&["alarm", "disarm"]);
+    etcdctl.run_with_input(&["put", "key"], &large);
+    assert_eq!(etcdctl.json(&["endpoint", "status"])[0]["Status"]["dbSizeQuota"], 9_000_000);
+    check_fails(&etcdctl, "config unset quota-backend-bytes", "would stop all writes");
+    check_fails(
+        &etcdctl,
+        "config set quota-backend-bytes=9 tls-san=c.example",
+        "nothing was changed",
+    );
+
+    etcdctl.run(&["config", "set", "auto-compaction-retention=1s", "tls-san=*.lb.example"]);
+    until("a compaction", || {
+        etcdctl.attempt(&["get", "key", "--rev=1"]).is_err_and(|it| it.contains("compacted"))
+    });
+    let mut user = Identity::issue(&a, "user", &["--prefix=app/"]);
+    user.0.server_name = Some("one.lb.example".into());
+    until("the SAN", || user.can_put(&a) && user.can_put(&b));
+    etcdctl.run(&["config", "unset", "auto-compaction-retention", "tls-san"]);
+    until("the former SANs", || !user.can_put(&b));
+    a.spawn(&["init"]).wait_for(READY_LINE);
+    assert_eq!([QUOTA, "auto-compaction-retention"].map(|it| value(&a, it)), ["9000000", "1h0m0s"]);
+}
+
+#[test]
+fn joins_and_restores_use_the_current_values_but_a_drill_has_its_own_target() {
+    let ([mut a, mut b, mut drill], folders) =
+        (["a", "b", "c"].map(Machine::new), [(); 3].map(|()| TempDir::new().unwrap()));
+    let [first, second, own] = folders.each_ref().map(|it| it.path().to_str().unwrap());
+    let metrics = format!("--listen-metrics-urls=http://{}", free_address());
+    let token = a.init(&["--voters=1", "--", "--quota-backend-bytes=500000", &metrics]);
+    append_setting(&a, "ETCD_QUOTA_BACKEND_BYTES=7000000");
+    a.spawn(&["init"]).wait_for(READY_LINE);
+    let etcdctl = a.etcdctl();
+    etcdctl.run_with_input(&["put", "large"], &"x".repeat(600_000));
+    check_fails(
+        &etcdctl,
+        &format!("config set backup-target={first}/missing"),
+        "nothing was changed",
+    );
+    check_fails(
+        &etcdctl,
+        &format!("config set backup-target={first} backup-encrypt-to=age1x"),
+        "nothing was changed",
+    );
+    etcdctl.run(&["config", "set", &format!("backup-target={first}"), "backup-interval=1s"]);
+    put_and_wait_for_backup(&etcdctl, "key", first);
+    let changes = [format!("backup-target={second}"), format!("backup-encrypt-to={RECIPIENT}")];
+    etcdctl.run(&["config", "set", &changes[0], &changes[1], "tls-san=lb.example"]);
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+    put_and_wait_for_backup(&b.etcdctl(), "key", second);
+    assert_eq!([QUOTA, "backup-target"].map(|it| value(&b, it)), ["7000000", second]);
+    check_fails(&etcdctl, "config unset backup-encrypt-to", "has encrypted backups");
+    let mut user = Identity::issue(&a, "root", &[]);
+    assert!(!user.request(&a, "GET /metrics", "").unwrap().contains(second));
+
+    (a.process, b.process) = (None, None);
+    let ([key, _], before) =
+        (identity_files(a.folder.path()), etcdctl.run(&["backup", "list", second]));
+    drill.init(&["--restore", second, "--identity-file", &key, "--", "--backup-target", own]);
+    user.0.server_name = Some("lb.example".into());
+    assert!(user.can_put(&drill));
+    wait_for_line(&etcdctl, &["backup", "list", own], &["encrypted"]);
+    assert_eq!([QUOTA, "backup-target"].map(|it| value(&drill, it)), ["7000000", own]);
+    check_fails(&drill.etcdctl(), &format!("config set backup-target={second}"), "another cluster");
+    assert_eq!(etcdctl.run(&["backup", "list", second]), before);
+
+    fs::remove_dir_all(a.file("data")).unwrap();
+    a.init(&["--restore", second, "--identity-file", &key]);
+    put_and_wait_for_backup(&etcdctl, "key", second);
+}
+
+#[test]
+fn flags_merge_with_the_defaults_and_a_damaged_configuration_is_reported() {
+    let mut a = Machine::new("a");
+    a.check_refused(&["init", "--", "--auto-compaction-mode=revision"], "number of revisions");
+    let gates = "--feature-gates=LeaseCheckpoint=true,CompactHashCheck=false";
+    succeed(&mut a.command(&["init", "--start=false", "--", gates]));
+    let text = fs::read_to_string(a.file("etcdd.conf")).unwrap();
+    assert!(
+        text.contains("\"InitialCorruptCheck=true,LeaseCheckpoint=true,CompactHashCheck=false\"")
+    );
+    append_setting(&a, "--max-txn-ops=1\nETCDD_QUOTA_BACKEND_BYTES=1");
+    a.spawn(&["init"]).wait_for("write ETCD_MAX_TXN_OPS=");
+    a.wait_for("write ETCD_QUOTA_BACKEND_BYTES=");
+    a.wait_for("a setting has no effect");
+    for damaged in ["", "ETCD_LOG_LEVEL=info\n"] {
+        fs::write(a.file("etcdd.conf"), damaged).unwrap();
+        a.spawn(&["init"]).wait_for("is incomplete");
+        assert!(!a.process.take().unwrap().wait(integration::PATIENCE).unwrap().success());
+    }
+    fs::copy(a.file("etcdd.conf.orig"), a.file("etcdd.conf")).unwrap();
+    a.spawn(&["init"]).wait_for(READY_LINE);
+}

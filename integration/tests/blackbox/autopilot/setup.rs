@@ -1,0 +1,100 @@
+//! The names and addresses of machines, and the checks of `init` and `join`.
+
+use std::fs;
+use std::process::Command;
+
+use harness::{READY_LINE, until};
+use integration::{Machine, PATIENCE, Process, eventually, succeed};
+
+use super::{check_fails, three_machines, wait_for_roles};
+
+#[test]
+fn a_machine_moves_with_its_member_and_another_one_replaces_it() {
+    let ([a, mut b, mut c], token) = three_machines(&[]);
+    let (etcdctl, mut namesake) = (a.etcdctl(), Machine::new("c"));
+    let id = || etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
+    let former = id();
+    c.change_address();
+    Process::spawn(&mut c.command(&["move"]), None).wait_for_line("still runs", PATIENCE).unwrap();
+    b.stop();
+    c.spawn(&["move", "--timeout=0s"]).wait_for("no quorum");
+    b.spawn(&["join"]).wait_for(READY_LINE);
+    c.spawn(&["move"]);
+    until("the new address", || etcdctl.run(&["member", "list"]).contains(&c.host));
+    c.spawn(&["move"]).wait_for(READY_LINE);
+    wait_for_roles(&c.etcdctl(), "a b c", "");
+    assert_eq!(id(), former);
+
+    namesake.check_refused(&["join", &token], "add --replace");
+    namesake.check_refused(&["join", &token, "--replace"], "still runs");
+    c.stop();
+    namesake.spawn(&["join", &token, "--replace"]).wait_for(READY_LINE);
+    wait_for_roles(&namesake.etcdctl(), "a b c", "");
+    assert!(c.spawn(&["join"]).process.take().unwrap().wait(PATIENCE).unwrap().success());
+}
+
+#[test]
+fn the_only_machine_moves_and_joins_are_checked() {
+    let [mut a, b, twin, mut c] = ["a", "b", "b", "c"].map(Machine::new);
+    a.init(&[]);
+    a.stop().change_address().spawn(&["move"]).wait_for("changed the address");
+    let token = a.etcdctl().run(&["token", "create"]);
+    let printed = succeed(&mut b.command(&["join", &token, "--start=false"]));
+    assert!(printed.contains("Two voters tolerate no failure"), "{printed}");
+    twin.check_refused(&["join", &token], "has the name");
+    for _ in 0..2 {
+        c.spawn(&["join", &token, "--", "--peer-cert-allowed-cn=other"])
+            .wait_for("a TLS connection to the peer port fails");
+    }
+}
+
+#[test]
+fn the_former_id_of_a_machine_that_has_returned_is_not_found() {
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let token = a.init(&["--voters=1", "--", "--strict-reconfig-check=false"]);
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+    let etcdctl = a.etcdctl();
+    let status = etcdctl.json(&["autopilot", "status"]);
+    let id = status["members"][1]["id"].as_str().unwrap();
+    eventually(PATIENCE, "a promotion", || etcdctl.attempt(&["member", "promote", id]));
+    until("a removal", || !etcdctl.run(&["member", "list"]).contains(id));
+    wait_for_roles(&etcdctl, "a", "b");
+    check_fails(&etcdctl, &format!("member remove {id}"), "member not found");
+}
+
+#[test]
+fn in_a_terminal_the_log_goes_to_a_file() {
+    let a = Machine::new("a");
+    let init = a.command(&["init"]);
+    let words = [init.get_program()].into_iter().chain(init.get_args());
+    let line = String::from_iter(words.map(|word| format!(" '{}'", word.display())));
+    let terminal = Process::spawn(
+        Command::new("script").args(["-qc", &format!("exec{line}"), "/dev/null"]),
+        None,
+    );
+    terminal.wait_for_line("etcdd.log", PATIENCE).unwrap();
+    until("the log", || fs::read_to_string(a.file("etcdd.log")).unwrap().contains(READY_LINE));
+    assert!(terminal.lines().len() < 10, "{}", terminal.tail(20));
+}
+
+#[test]
+fn a_voter_that_the_quorum_needs_moves_by_force() {
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let token = a.init(&["--voters=2"]);
+    b.spawn(&["join", &token]);
+    until("the keys", || b.file("peer-ca.key").exists());
+    a.stop().change_address().spawn(&["move", "--timeout=0s"]).wait_for("add --force");
+    a.spawn(&["move", "--force"]).wait_for("changed the address");
+    wait_for_roles(&b.etcdctl(), "a b", "");
+}
+
+#[test]
+fn an_init_that_failed_late_does_not_bootstrap_again_after_its_member_has_served() {
+    let mut a = Machine::new("a");
+    let missing = format!("--token-file={}", a.file("missing/token").display());
+    a.spawn(&["init", &missing]).wait_for("cannot write");
+    a.spawn(&["join"]).wait_for(READY_LINE);
+    until("a leader", || a.file("data/member/lineage.json").exists());
+    fs::remove_dir_all(a.stop().file("data")).unwrap();
+    a.spawn(&["init"]).wait_for("restore a backup");
+}

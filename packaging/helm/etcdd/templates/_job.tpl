@@ -1,0 +1,86 @@
+{{/* The spec of a job that runs etcdctl. It takes the chart's context, and the words of the command. */}}
+{{- define "etcdd.job" -}}
+{{- $command := rest . }}
+{{- $usesApi := eq (first $command) "kubernetes" }}
+{{- with first . }}
+{{- $name := include "etcdd.name" . }}
+{{- $tls := include "etcdd.tls" . | fromJson }}
+{{- $password := include "etcdd.passwordVolume" . }}
+{{- $hasCertificate := and $tls.serverSecret $tls.clientCertAuth }}
+{{- $env := .Values.hook.env | default list }}
+{{- $logsIn := and $password (not $hasCertificate) (not (contains "ETCDCTL_USER" (toJson $env))) }}
+{{- if $logsIn }}
+  {{- $env = append $env (dict "name" "ETCDCTL_USER" "value" "root") }}
+  {{- $env = append $env (dict "name" "ETCDD_PASSWORD_FILE" "value" "/etc/etcdd/root/password") }}
+{{- end -}}
+activeDeadlineSeconds: {{ int .Values.hook.timeoutSeconds }}
+template:
+  metadata:
+    labels:
+      {{- include "etcdd.release" . | nindent 6 }}
+      app.kubernetes.io/component: hook
+  spec:
+    automountServiceAccountToken: {{ $usesApi }}
+    {{- if $usesApi }}
+    serviceAccountName: {{ $name }}-hook
+    {{- end }}
+    {{- include "etcdd.pod" . | nindent 4 }}
+    restartPolicy: Never
+    containers:
+      - name: etcdctl
+        {{- include "etcdd.container" . | nindent 8 }}
+        command:
+          - etcdctl
+          {{- toYaml $command | nindent 10 }}
+          {{- if $usesApi }}
+          - --statefulset={{ $name }}
+          {{- end }}
+          - --voters={{ include "etcdd.voters" . }}
+          - --members={{ range until (int .Values.replicas) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}{{ end }}
+          {{- /* The deadline deletes a running pod with its log, so an attempt must fail before. */}}
+          - --wait={{ div (add1 .Values.hook.timeoutSeconds) 2 }}s
+          - --endpoints={{ include "etcdd.endpoint" . }}
+          {{- if $tls.serverSecret }}
+          - --cacert=/etc/etcdd/client/ca.crt
+          {{- end }}
+          {{- if $hasCertificate }}
+          - --cert=/etc/etcdd/client/tls.crt
+          - --key=/etc/etcdd/client/tls.key
+          {{- end }}
+        env: {{ toJson $env }}
+        resources: {{ toJson .Values.hook.resources }}
+    {{- if or $tls.serverSecret $logsIn }}
+        volumeMounts:
+          {{- if $tls.serverSecret }}
+          - { name: client, mountPath: /etc/etcdd/client, readOnly: true }
+          {{- end }}
+          {{- if $logsIn }}
+          - { name: root, mountPath: /etc/etcdd/root, readOnly: true }
+          {{- end }}
+    volumes:
+      {{- if $hasCertificate }}
+      - { name: client, secret: { secretName: {{ quote $tls.clientSecret }} } }
+      {{- else if $tls.serverSecret }}
+      - { name: client, secret: { secretName: {{ quote $tls.serverSecret }}, items: [{ key: ca.crt, path: ca.crt }] } }
+      {{- end }}
+      {{- if $logsIn }}
+      {{- $password | nindent 6 }}
+      {{- end }}
+    {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The metadata of a hook. It takes the chart's context, the end of the name, the events and the weight. */}}
+{{- define "etcdd.hook" -}}
+name: {{ include "etcdd.name" (first .) }}-{{ index . 1 }}
+{{ include "etcdd.metadata" (first .) }}
+annotations:
+  helm.sh/hook: {{ index . 2 }}
+  helm.sh/hook-weight: {{ index . 3 | quote }}
+  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
+{{/* Not empty if the hooks guard the quorum. The images of releases up to 0.1.3 lack the commands. */}}
+{{- define "etcdd.guardsQuorum" -}}
+{{- if and .Values.hook.enabled (dig "guardQuorum" true .Values.hook) (not (regexMatch "^3\\.7\\.[0-5]-[0-3]($|@)" .Values.image.tag)) }}true{{ end }}
+{{- end }}
