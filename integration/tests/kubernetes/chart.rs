@@ -58,7 +58,7 @@ fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
 fn an_upgrade_keeps_the_quorum_and_repairs_broken_pods() {
     let mut site = Site::start();
     site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
-    site.run(&upgrade("flags.no-such-flag=true"));
+    site.attempt(&upgrade("flags.no-such-flag=true,hook.timeoutSeconds=30")).expect_err("a typo");
     wait_for("no-such-flag", || site.attempt("kubectl logs etcd-2"));
     site.write_during("helm rollback etcd 1");
     site.check(3);
@@ -83,6 +83,30 @@ fn an_upgrade_keeps_the_quorum_and_repairs_broken_pods() {
         let error = site.attempt(&upgrade(&format!("fullnameOverride={name}"))).expect_err(reason);
         assert!(error.contains(reason), "{error}");
     }
+}
+
+#[test]
+fn a_pod_that_fails_during_an_update_pauses_it() {
+    let mut site = Site::start();
+    site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
+    let survivor = "kubectl get pod etcd-1 --output=jsonpath={..containerID}";
+    let container = site.run(survivor);
+    // The missing Secret keeps the first updated pod from starting.
+    let line = upgrade("envFrom[0].secretRef.name=gate,hook.timeoutSeconds=90");
+    let helm = site.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
+    wait_for("gate", || site.attempt("kubectl get pod etcd-2 --output=jsonpath={..envFrom}"));
+    site.run("kubectl set image pod/etcd-0 etcdd=localhost/missing");
+    site.run("kubectl wait pod/etcd-0 --for=condition=Ready=false --timeout=3m");
+    site.run("kubectl create secret generic gate");
+    site.run("kubectl wait pod/etcd-2 --for=condition=Ready --timeout=3m");
+    finish(helm).expect_err("etcd-0 stays down");
+    assert_eq!(site.run(survivor), container);
+    let error = site.attempt(&upgrade("hook.guardQuorum=false")).expect_err("a pause");
+    assert!(error.contains("has paused updates"), "{error}");
+
+    site.write_during(&upgrade("envFrom[0].secretRef.name=gate"));
+    site.check(3);
+    assert_ne!(site.run(survivor), container);
 }
 
 #[test]
@@ -171,8 +195,7 @@ fn scale(site: &mut Site) {
 
 fn restart(site: &mut Site) {
     let members = site.members();
-    site.run(&upgrade("flags.auto-compaction-retention=2h"));
-    site.write_during("kubectl rollout status statefulset/etcd");
+    site.write_during(&upgrade("flags.auto-compaction-retention=2h"));
     site.run(&format!("kubectl delete pods {MEMBERS}"));
     site.check(3);
     assert_eq!(site.members(), members, "a stopping pod keeps its member");

@@ -11,8 +11,8 @@ use tls::authority::{Authority, Subject};
 
 use crate::service::{Notify, Service, Unit};
 
-/// The files of the archive, relative to its folder.
-const CONTENTS: [&str; 66] = [
+/// The files of the archive, relative to its folder, without those in `docs`.
+const CONTENTS: &[&str] = &[
     "ARCHITECTURE.md",
     "CONTRIBUTING.md",
     "LICENSE",
@@ -34,42 +34,6 @@ const CONTENTS: [&str; 66] = [
     "completions/etcdutl.fish",
     "completions/etcdutl.ps1",
     "completions/etcdutl.zsh",
-    "docs/authentication.md",
-    "docs/autopilot.md",
-    "docs/backup.md",
-    "docs/certificates.md",
-    "docs/client.md",
-    "docs/clustering.md",
-    "docs/compatibility.md",
-    "docs/console.md",
-    "docs/console.png",
-    "docs/data-directory.md",
-    "docs/decisions.md",
-    "docs/diagnostics.md",
-    "docs/doctor.md",
-    "docs/embedding.md",
-    "docs/flags.md",
-    "docs/front-ends.md",
-    "docs/glossary.md",
-    "docs/helm.md",
-    "docs/high-availability.md",
-    "docs/inspecting.md",
-    "docs/install.md",
-    "docs/journal.md",
-    "docs/kubernetes.md",
-    "docs/limits.md",
-    "docs/migration.md",
-    "docs/operations.md",
-    "docs/performance.md",
-    "docs/production.md",
-    "docs/proxy.md",
-    "docs/scaling.md",
-    "docs/state-machines.md",
-    "docs/storage-and-transport.md",
-    "docs/testing.md",
-    "docs/tls.md",
-    "docs/upgrading.md",
-    "docs/v2.md",
     "etcd",
     "etcdctl",
     "etcdd",
@@ -98,9 +62,13 @@ fn unpacked(into: &Path) -> PathBuf {
     let listed = succeed(Command::new("tar").arg("-tzf").arg(archive));
     let prefix = format!("{folder}/");
     let listed = listed.lines().filter_map(|line| line.strip_prefix(&prefix));
-    let files: Vec<&str> = listed.filter(|path| !path.is_empty() && !path.ends_with('/')).collect();
+    let is_listed =
+        |path: &&str| !path.is_empty() && !path.ends_with('/') && !path.starts_with("docs/");
+    let files: Vec<&str> = listed.filter(is_listed).collect();
     assert_eq!(files, CONTENTS);
     succeed(Command::new("tar").arg("-C").arg(into).arg("-xzf").arg(archive));
+    let docs = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+    succeed(Command::new("diff").args(["--recursive", docs]).arg(into.join(folder).join("docs")));
     into.join(folder)
 }
 

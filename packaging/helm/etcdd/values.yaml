@@ -85,7 +85,7 @@ backup:
 # The jobs that run before and after an upgrade or a rollback.
 hook:
   enabled: true
-  # Whether they update broken pods before healthy ones. Helm must be allowed to create a Role for that.
+  # Whether a ready pod restarts only while all are ready. Helm must be allowed to create a Role for that.
   guardQuorum: true
   # Keep it below Helm's --timeout, so that the job does not outlive a failed upgrade.
   timeoutSeconds: 280

@@ -42,6 +42,9 @@ fn set(call: &Call) -> Result<(), Failure> {
     };
     let values =
         values.ok_or_else(|| Failure::arguments("config set expects <name>=<value>..."))?;
+    if call.arguments()[0].contains(&b'=') && values.len() < call.arguments().len() {
+        return Err(Failure::arguments("a name is repeated; separate a list's values by commas"));
+    }
     change(call, message!(ConfigSetRequest { set: values }))
 }
 

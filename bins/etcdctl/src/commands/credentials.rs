@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use client::{Client, Code, Consistency, Error, Reason};
 use jiff::Timestamp;
@@ -123,6 +123,10 @@ fn issue(call: &Call) -> Result<(), Failure> {
         ask(call, async |client| client.cert_revoke(request).await)?;
     }
     let has_changed = written?;
+    if listed.is_unconfirmed {
+        let request = message!(pb::CertIssueRequest { confirms: listed.serial.clone() });
+        ask(call, async |client| client.cert_issue(request).await)?;
+    }
     // A timer must not grant again what an operator has taken away.
     if !request.is_renewal
         && !request.is_anonymous
@@ -163,14 +167,16 @@ fn prepare(
     if request.is_anonymous && ["kubeadm", "prefix", "role"].iter().any(|it| flags.given(it)) {
         return Err(Failure::arguments("a certificate with --no-common-name has no permissions"));
     }
-    let former = ParsedCertificate::from_file(certificate).map(|mut chain| chain.swap_remove(0));
+    let chain = ParsedCertificate::from_file(certificate);
+    request.former_pem = bundle::encode(chain.iter().flatten());
+    let former = chain.map(|mut chain| chain.swap_remove(0));
     // Different users can have the same file name.
     let owner = former.as_ref().map(|it| it.names().common_name).unwrap_or_default();
     if !["", user].contains(&&*owner) && !flags.bool("kubeadm") {
         let why = format!("{} belongs to the user {owner:?}", certificate.display());
         return Err(Failure::arguments(format!("{why}; choose another --dir")));
     }
-    request.former_pem = bundle::encode(&former);
+
     let key = if request.is_renewal {
         let former = former.map_err(|why| {
             Failure::arguments(format!("there is nothing to renew: {why}; check --dir"))
@@ -214,6 +220,12 @@ fn write(
     issued: &pb::CertIssueResponse,
     key: Option<&pki::Key>,
 ) -> Result<bool, Failure> {
+    let chain = bundle::parse(&issued.certificate_pem);
+    if key.is_none() && chain.iter().any(|it| it.validity()[0] > SystemTime::now()) {
+        return Err(Failure::arguments(
+            "the renewed certificate is not valid yet; check the clocks",
+        ));
+    }
     let present = if authority.exists() { pki::read(authority)? } else { String::new() };
     let known = bundle::parse(&[&*issued.authority_pem, &issued.retired_pem].concat());
     let (shared, foreign): (Vec<_>, Vec<_>) = bundle::parse(&present)
@@ -230,7 +242,11 @@ fn write(
         return Err(Failure::arguments(why));
     }
     authority.parent().map_or(Ok(()), pki::make_directory)?;
-    let trusted = bundle::update(&present, &issued.authority_pem, &issued.retired_pem);
+    let trusted = bundle::update(
+        &bundle::without_chains(&present, &issued.retired_pem),
+        &issued.authority_pem,
+        "",
+    );
     // In a machine's directory, this file decides who can log in, and the member maintains it.
     let is_machines =
         authority.with_file_name(pki::MachineDir::CONFIGURATION).exists() && !present.is_empty();

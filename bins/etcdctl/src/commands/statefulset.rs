@@ -1,9 +1,9 @@
 //! The commands of `kubernetes`, which the hooks of the Helm chart run.
 //!
 //! With the policy `Parallel`, a rolling update restarts a pod while one with a lower ordinal is
-//! down. These commands enforce one rule instead: **it begins only when all pods are ready.**
-//! `pause` switches an unhealthy StatefulSet to `OnDelete` before its template changes. `resume`
-//! gives the new template to the broken pods first, and then switches back.
+//! down. These commands enforce one rule: **a ready pod restarts only while all are ready.**
+//! `pause` holds back the update before the template changes. `resume` gives the new template to
+//! the broken pods first, and then to one ready pod at a time. Neither keeps any state of its own.
 
 mod api;
 
@@ -22,29 +22,41 @@ use crate::flags::{Flag, FlagType};
 type Command = crate::command::Command<Call>;
 
 pub(crate) static COMMANDS: [Command; 2] = [
+    Command::new("pause", "", "Sets the wanted members, and pauses updates.", pause).flags(&FLAGS),
     Command::new(
-        "pause",
+        "resume",
         "",
-        "Sets the wanted members, and pauses updates unless all pods are ready.",
-        pause,
+        "Updates the broken pods, and then the others one at a time.",
+        resume,
     )
     .flags(&FLAGS),
-    Command::new("resume", "", "Replaces the broken pods first, and then resumes updates.", resume)
-        .flags(&FLAGS),
 ];
 
-const FLAGS: [Flag; 4] = [
+const FLAGS: [Flag; 5] = [
     Flag::new("members", FlagType::Strings, "names of the wanted pods"),
+    Flag::new("run", FlagType::String, "ID that the two hooks of one upgrade share"),
     Flag::new("statefulset", FlagType::String, "name of the StatefulSet in this pod's namespace"),
     Flag::new("voters", FlagType::Int, "wanted number of voters"),
     Flag::new("wait", FlagType::Duration, "how long to wait for the members"),
 ];
 
-/// The annotation that tells a pause from an operator's own `OnDelete`.
+/// The annotation that tells a pause from an operator's own update strategy. Its value is
+/// `--run`, because the hook of an interrupted upgrade may still run during a later one.
 const PAUSED: &str = "etcdd/paused";
 
 /// The pause between two looks at the pods. Their readiness is probed about as often.
 const POLL: Duration = Duration::from_secs(2);
+
+/// The update strategy that a hook sets.
+#[derive(Clone, Copy)]
+enum Strategy {
+    /// Only deleted pods get the new template. Helm's `--wait` does not wait for broken pods then.
+    OnDelete,
+    /// Only pods with at least this ordinal get it.
+    Partition(usize),
+    /// Kubernetes's default.
+    Unpaused,
+}
 
 /// What matters about a pod. A missing one has the defaults.
 #[derive(Clone, Debug, Default)]
@@ -66,49 +78,89 @@ fn pause(call: &Call) -> Result<(), Failure> {
     if set["metadata"]["annotations"]["etcdd/size"] != size
         || pods(call, &api, &set)?.iter().any(|pod| pod.is_ready)
     {
-        autopilot::set(call)?;
+        let present = &set["metadata"]["annotations"]["etcdd/size"];
+        let hint = format!("Without a quorum, keep the voters and replicas at {present}.");
+        autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
-    let unready = unready(&pods(call, &api, &set)?);
-    if unready.is_empty() || set["spec"]["updateStrategy"]["type"] == "OnDelete" {
-        return Ok(());
+    let is_default = partition(&set) == Some(0);
+    if !is_default && set["metadata"]["annotations"][PAUSED].is_null() {
+        return write_out(b"The StatefulSet has its own update strategy, which stays.\n");
     }
-    set_strategy(&api, "OnDelete", Some("true"))?;
-    write_out(format!("Paused updates, because these pods are not ready: {unready}\n").as_bytes())
+    let pods = pods(call, &api, &set)?;
+    let strategy = match pods.iter().position(|pod| !pod.is_ready) {
+        None => Strategy::Partition(pods.len()),
+        // Kubernetes then repairs the first pod of a failed update, even if Helm gives up early.
+        Some(last) if last + 1 == pods.len() && partition(&set) == Some(last) => {
+            Strategy::Partition(last)
+        }
+        Some(_) => Strategy::OnDelete,
+    };
+    api.statefulset(Method::PATCH, Some(strategy.patch(call))).map(drop)
 }
 
 fn resume(call: &Call) -> Result<(), Failure> {
     let (api, began) = (KubernetesApi::in_pod(call)?, Instant::now());
-    loop {
-        let set = api.statefulset(Method::GET, None)?.unwrap_or_default();
-        if set["metadata"]["annotations"][PAUSED].is_null() {
-            return Ok(());
-        }
-        let pods = pods(call, &api, &set)?;
-        // Until then, the status names the former template.
-        if set["status"]["observedGeneration"] == set["metadata"]["generation"] {
-            if pods.iter().all(|pod| pod.is_ready) || pods.iter().all(|pod| !pod.is_outdated) {
-                return set_strategy(&api, "RollingUpdate", None);
-            }
-            for pod in replaceable(&pods, call.flags.int("voters")) {
-                api.pod(
-                    Method::DELETE,
-                    &pod.name,
-                    Some(json!({ "preconditions": { "uid": pod.uid } })),
-                )?;
-            }
-        }
+    while let Some(why) = advance(call, &api)? {
         if began.elapsed() >= call.flags.duration("wait") {
-            return Err(Failure::new(
-                Exit::Error,
-                format!(
-                    "updates stay paused, because these pods are not ready: {}; fix them, and \
-                     repeat the upgrade",
-                    unready(&pods)
-                ),
-            ));
+            let advice = "fix that or raise hook.timeoutSeconds, and repeat the upgrade";
+            return Err(Failure::new(Exit::Error, format!("updates stay paused: {why}; {advice}")));
         }
         sleep(POLL);
     }
+    Ok(())
+}
+
+/// Takes the next step of an update if it is safe. Returns why the update is not complete.
+fn advance(call: &Call, api: &KubernetesApi<'_>) -> Result<Option<String>, Failure> {
+    let set = api.statefulset(Method::GET, None)?.unwrap_or_default();
+    if set["metadata"]["annotations"][PAUSED] != call.flags.string("run") {
+        return Ok(None);
+    }
+    // This has no effect if the StatefulSet has changed. The next step shows the result.
+    let request = |strategy: Strategy| {
+        let mut patch = strategy.patch(call);
+        patch["metadata"]["resourceVersion"] = set["metadata"]["resourceVersion"].clone();
+        api.statefulset(Method::PATCH, Some(patch))
+    };
+    if set["status"]["observedGeneration"] != set["metadata"]["generation"] {
+        return Ok(Some("Kubernetes has not observed the new template".to_owned()));
+    }
+    let (pods, partition) = (pods(call, api, &set)?, partition(&set));
+    let next = pods.iter().rposition(|pod| pod.is_outdated);
+    let mut updated = pods.iter().skip(partition.unwrap_or(usize::MAX));
+    // A missing pod below the partition would return with the former template.
+    let is_settled = partition.is_none() || pods.iter().all(|pod| !pod.uid.is_null());
+    if next.is_none() && is_settled && updated.all(|pod| pod.is_ready) {
+        if !pods.iter().any(|pod| pod.is_ready) {
+            return Ok(Some("no pod is ready".to_owned()));
+        }
+        if partition.is_none() {
+            // The first hook may have had no quorum for this.
+            autopilot::set(call)?;
+        }
+        let is_done = request(Strategy::Unpaused)?.is_some();
+        return Ok((!is_done).then(|| "the StatefulSet keeps changing".to_owned()));
+    }
+    if let Some(next) = next.filter(|_| pods.iter().all(|pod| pod.is_ready)) {
+        // The pods of a dead node count as ready for about a minute.
+        let members = match autopilot::cluster(call) {
+            Ok((_, members)) => members,
+            Err(failure) => return Ok(Some(failure.message.unwrap_or_default())),
+        };
+        if let Some(silent) = members.iter().find(|it| it.is_voter && !it.answers) {
+            return Ok(Some(format!("the voter {} does not respond", silent.name)));
+        }
+        request(Strategy::Partition(next))?;
+        return Ok(Some(format!("{} is restarting", pods[next].name)));
+    }
+    if partition.is_none() {
+        for pod in replaceable(&pods, call.flags.int("voters")) {
+            let options = json!({ "preconditions": { "uid": pod.uid } });
+            api.pod(Method::DELETE, &pod.name, Some(options))?;
+        }
+    }
+    let unready = Vec::from_iter(pods.iter().filter(|pod| !pod.is_ready).map(|pod| &*pod.name));
+    Ok(Some(format!("these pods are not ready: {}", unready.join(", "))))
 }
 
 /// The broken pods that can get the new template without a risk for the quorum.
@@ -148,22 +200,28 @@ fn pods(call: &Call, api: &KubernetesApi<'_>, set: &Value) -> Result<Vec<PodStat
         .collect()
 }
 
-fn unready(pods: &[PodState]) -> String {
-    Vec::from_iter(pods.iter().filter(|pod| !pod.is_ready).map(|pod| &*pod.name)).join(", ")
+/// The lowest ordinal that Kubernetes updates by itself, or `None` for `OnDelete`.
+fn partition(set: &Value) -> Option<usize> {
+    let strategy = &set["spec"]["updateStrategy"];
+    let ordinal = strategy["rollingUpdate"]["partition"].as_u64().unwrap_or(0);
+    usize::try_from(ordinal).ok().filter(|_| strategy["type"] != "OnDelete")
 }
 
-fn set_strategy(
-    api: &KubernetesApi<'_>,
-    kind: &str,
-    annotation: Option<&str>,
-) -> Result<(), Failure> {
-    // Without a partition, Kubernetes would recreate a deleted pod from its former template.
-    let rolling = annotation.is_none().then(|| json!({ "partition": 0 }));
-    let patch = json!({
-        "metadata": { "annotations": { PAUSED: annotation } },
-        "spec": { "updateStrategy": { "type": kind, "rollingUpdate": rolling } },
-    });
-    api.statefulset(Method::PATCH, Some(patch)).map(drop)
+impl Strategy {
+    fn patch(self, call: &Call) -> Value {
+        let run = Some(call.flags.string("run"));
+        let (kind, partition, annotation) = match self {
+            Self::OnDelete => ("OnDelete", None, run),
+            Self::Partition(ordinal) => ("RollingUpdate", Some(ordinal), run),
+            // Without a partition, Kubernetes would recreate a deleted pod from its old template.
+            Self::Unpaused => ("RollingUpdate", Some(0), None),
+        };
+        let rolling = partition.map(|ordinal| json!({ "partition": ordinal }));
+        json!({
+            "metadata": { "annotations": { PAUSED: annotation } },
+            "spec": { "updateStrategy": { "type": kind, "rollingUpdate": rolling } },
+        })
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! A member runs with that flag in this process, so the flag never reaches the configuration.
 
-use autopilot::{Pilot, certificates, enrolment};
+use autopilot::{Pilot, certificates, enrolment, lineage};
 use member::Member;
 
 use super::launch;
@@ -27,7 +27,7 @@ pub(super) fn is_requested(site: &Site<'_>) -> bool {
 
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, credential) = (&site.directory, site.credential(None)?);
-    if directory.file(USED).exists() {
+    if directory.file(USED).exists() && !lineage::is_force_unfinished(&site.data_dir)? {
         eprintln!(
             "Warning: ignoring --{FLAG}, because the previous command had it too; to force again, \
              delete {}",
@@ -41,10 +41,15 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     if !directory.can_sign() {
         return Err(certificates::KEYS_MISSING.into());
     }
+    let runs_member = site.flags.bool(site::START.name) && !launch::has_unit(site);
     if let Ok((url, greeting)) =
         enrolment::greet(&directory.peers()?, &directory.ca_state()?.fingerprints()).await
         && greeting.has_quorum
     {
+        // A container would repeat the command until the next outage, and then force stale data.
+        if runs_member && site::bind(&credential).is_ok() {
+            directory.set(USED, Some(FLAG))?;
+        }
         return Err(format!("the cluster still works at {url}; omit --{FLAG}"));
     }
     let mut flags = site.stored()?;
@@ -68,10 +73,11 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         Ok(())
     });
     invited.await.map_err(|status| status.message().to_owned())?;
-    pilot.finish_force()?;
-    if site.flags.bool(site::START.name) && !launch::has_unit(site) {
+
+    if runs_member {
         directory.set(USED, Some(FLAG))?;
     }
+    pilot.finish_force()?;
     if member.handle().published().timeline().is_unknown() {
         eprintln!(
             "Warning: this data is from before `etcdctl upgrade finish`, so other machines with \

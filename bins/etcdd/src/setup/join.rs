@@ -78,9 +78,9 @@ async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(),
     let (directory, (peer, greeting)) = (&site.directory, greet(token, deadline).await?);
     let credential = site.credential(Some(&peer))?;
     site::check_reachable(&credential).await?;
-    // These may need flags that only the cluster knows.
+    // Check the flags before --replace removes a member. Only the cluster may know the target.
     let mut own = site.member_flags(&credential, &MemberFlags::new())?;
-    own.retain(|name, _| !name.starts_with("backup-"));
+    own.entry("backup-target".into()).or_insert("/".into());
     let sans = site::parse(&own)?.cluster.autopilot.sans;
 
     // The credential is stored before it is sent, so the cluster recognizes a repeated attempt.

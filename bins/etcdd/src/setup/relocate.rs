@@ -38,10 +38,11 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     }
     let flags = moved_flags(site.stored()?, &moved)?;
     let config = site::parse(&flags)?;
-    if directory.can_sign() {
-        directory.keyring()?.check(&moved, &autopilot::profile(&config, &moved)?)?;
-    } else if site.flags.bool("force") {
-        return Err("--force is only for voters; move those first".to_owned());
+    if let Some(keyring) = directory.keyring().ok().filter(pki::Keyring::is_complete) {
+        keyring.check(&moved, &autopilot::profile(&config, &moved)?)?;
+    }
+    if site.flags.bool("force") {
+        check_forced_move(directory, &peers, &moved)?;
     }
     let is_alone = peers.is_empty() || site.flags.bool("force");
     let request = async |step: MoveStep| {
@@ -77,6 +78,24 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     launch::verify_if_new(site)?;
     let (name, url) = (moved.name, &flags["advertise-client-urls"]);
     say(&format!("{name} has moved to {url}. Update the clients and load balancers that list it."))
+}
+
+/// The cluster does not check a forced move. Two voters that swap URLs would wait for each other.
+fn check_forced_move(
+    directory: &MachineDir,
+    peers: &[Url],
+    moved: &Credential,
+) -> Result<(), String> {
+    if !directory.can_sign() {
+        return Err("--force is only for voters; move those first".to_owned());
+    }
+    match peers.iter().find(|url| url.as_str() == moved.peer_url) {
+        Some(url) => Err(format!(
+            "another machine is registered at {url}; use another --port until that one has moved \
+             or is removed"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn moved_credential(site: &Site<'_>, former: &Credential) -> Result<Credential, String> {

@@ -230,10 +230,11 @@ impl<'a> Site<'a> {
                 || !["", url.host()].contains(&address)
                 || !["", &stored.name].contains(&self.flags.string(NAME.name));
             let (path, name) = (self.directory.0.display(), &stored.name);
-            let why = format!(
-                "{path} belongs to {name} at {url}; another member needs another --dir, and `etcdd \
-                 move` changes the address"
-            );
+            let advice = match self.configuration().exists() || self.has_data() {
+                true => "another member needs another --dir, and `etcdd move` changes the address",
+                false => "its setup is unfinished, so move it away; `join` then needs --replace",
+            };
+            let why = format!("{path} belongs to {name} at {url}; {advice}");
             return if is_other { Err(why) } else { Ok(stored) };
         }
         let host =

@@ -108,6 +108,12 @@ impl Canvass {
         matches!(self.decide(Holding::Log(own)), Course::Retire | Course::SetAside)
     }
 
+    /// Whether the cluster was forced or restored, and this member has never had a timeline.
+    pub(crate) fn has_missed_recovery(&self) -> bool {
+        self.timeline.is_unknown()
+            && self.running().any(|(_, it)| !it.timeline.ancestors.is_empty())
+    }
+
     pub(crate) fn decide(&self, holding: Holding) -> Course {
         let is_own = |report: &ClusterReport| {
             holding == Holding::Nothing || accepts_removal(&self.timeline, &report.timeline)

@@ -1,17 +1,20 @@
 //! Signs certificates.
 
+use std::cmp::Reverse;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer,
-    KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
-    SignatureAlgorithm, date_time_ymd,
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm, SigningKey,
+    date_time_ymd,
 };
 use serde::{Deserialize, Serialize};
 use tls::ParsedCertificate;
-use x509_cert::der::{Decode, Encode, Tag, Tagged};
+use x509_cert::der::asn1::BitString;
+use x509_cert::der::{Decode, Encode};
 use x509_cert::ext::pkix::{self, SubjectKeyIdentifier};
+use x509_cert::name::Name;
 use x509_cert::{Certificate, TbsCertificate};
 
 use crate::bundle;
@@ -119,10 +122,13 @@ impl Authority {
         }
         let mut this = Self { certificate: String::new(), key };
         this.key()?;
+        // Of several certificates for one key, the chain gets the one that lasts longest.
+        others.sort_by_key(|it| Reverse(it.validity()[1]));
         let mut next = others.iter().position(|it| Key::of(it, &this.key).is_some());
         while let Some(certificate) = next.map(|at| others.remove(at)) {
             this.certificate += &bundle::encode([&certificate]);
-            next = others.iter().position(|it| *it != certificate && certificate.is_signed_by(it));
+            others.retain(|it| it.public_key() != certificate.public_key());
+            next = others.iter().position(|it| certificate.is_signed_by(it));
         }
         if this.certificate.is_empty() {
             return refused("the authority's key does not match its certificate");
@@ -167,21 +173,20 @@ impl Authority {
         }
         let (own, mut issuer) =
             (parse(&bundle::first(&self.certificate))?, CertificateParams::default());
-        issuer.distinguished_name = name_of(&own)?;
+
         if let Ok(Some((_, SubjectKeyIdentifier(id)))) = own.get() {
             issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.into_bytes());
             params.use_authority_key_identifier_extension = true;
         }
-        let signed = params.signed_by(&Point(public_key), &Issuer::new(issuer, self.key()?))?;
-        if parse(&signed.pem())?.issuer != own.subject {
-            let why = "the authority's name repeats an attribute, or has an unusual encoding";
-            return Err(Error(why.to_owned()));
-        }
+        let issuer = Issuer::new(issuer, self.key()?);
+        let draft = params.signed_by(&Point(public_key), &issuer)?;
+        let signed = with_issuer_name(draft.der(), own.subject, issuer.key())?;
         let chain = bundle::parse(&self.certificate);
-        let verified = ParsedCertificate::from_der(signed.der())
-            .and_then(|it| it.verify(&chain, subject.hosts.first().copied()));
-        verified.map_err(|why| Error(format!("the CA cannot issue a valid certificate: {why}")))?;
-        Ok(signed.pem() + &bundle::encode(chain.iter().filter(|ca| !ca.is_signed_by(ca))))
+        let verified = ParsedCertificate::from_der(&signed)
+            .and_then(|it| it.verify(&chain, subject.hosts.first().copied()).map(|()| it))
+            .map_err(|why| Error(format!("the CA cannot issue a valid certificate: {why}")))?;
+        let intermediates = chain.iter().filter(|ca| !ca.is_signed_by(ca));
+        Ok(bundle::encode([&verified].into_iter().chain(intermediates)))
     }
 
     fn key(&self) -> Result<KeyPair, Error> {
@@ -227,19 +232,15 @@ fn parse(text: &str) -> Result<TbsCertificate, Error> {
     Ok(certificate.ok_or_else(|| Error(why.to_owned()))?.tbs_certificate)
 }
 
-/// Go compares names by their bytes, so the kinds of strings are kept.
-fn name_of(certificate: &TbsCertificate) -> Result<DistinguishedName, Error> {
-    let mut name = DistinguishedName::new();
-    for attribute in certificate.subject.0.iter().flat_map(|set| set.0.iter()) {
-        let text = String::from_utf8_lossy(attribute.value.value()).into_owned();
-        let value = match attribute.value.tag() {
-            Tag::PrintableString => DnValue::PrintableString(text.try_into()?),
-            Tag::Ia5String => DnValue::Ia5String(text.try_into()?),
-            _ => DnValue::Utf8String(text),
-        };
-        name.push(DnType::CustomDnType(attribute.oid.arcs().map(u64::from).collect()), value);
-    }
-    Ok(name)
+/// Signs a certificate again with its issuer's exact name. Go compares names by their bytes, and
+/// rcgen cannot express every name, such as Active Directory's `DC=com,DC=corp`.
+fn with_issuer_name(draft: &[u8], name: Name, key: &KeyPair) -> Result<Vec<u8>, Error> {
+    let malformed = |error| Error(format!("cannot encode a certificate: {error}"));
+    let mut certificate = Certificate::from_der(draft).map_err(malformed)?;
+    certificate.tbs_certificate.issuer = name;
+    let signature = key.sign(&certificate.tbs_certificate.to_der().map_err(malformed)?)?;
+    certificate.signature = BitString::from_bytes(&signature).map_err(malformed)?;
+    certificate.to_der().map_err(malformed)
 }
 
 #[cfg(test)]

@@ -21,6 +21,27 @@ pub fn first(chain: &str) -> String {
     encode(parse(chain).first())
 }
 
+/// Whether the intermediate CAs that follow a certificate all belong to this chain.
+#[must_use]
+pub fn has_issuers_from(text: &str, chain: &str) -> bool {
+    let chain = parse(chain);
+    parse(text).iter().skip(1).all(|ca| chain.contains(ca))
+}
+
+/// Removes retired CAs, and the issuers that only they needed. Through those, a client would still
+/// trust a retired intermediate.
+#[must_use]
+pub fn without_chains(text: &str, retired: &str) -> String {
+    let (mut kept, mut dropped) = (parse(text), parse(retired));
+    dropped.retain(|ca| kept.contains(ca));
+    while let Some(ca) = dropped.pop() {
+        kept.retain(|it| *it != ca);
+        let is_needed = |issuer| kept.iter().any(|it| it != issuer && it.is_signed_by(issuer));
+        dropped.extend(kept.iter().filter(|it| ca.is_signed_by(it) && !is_needed(*it)).cloned());
+    }
+    update(text, &encode(&kept), text)
+}
+
 /// Adds and removes certificates, and keeps all others. Without a change, the text stays as it is.
 #[must_use]
 pub fn update(present: &str, wanted: &str, unwanted: &str) -> String {

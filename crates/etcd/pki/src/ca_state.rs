@@ -116,6 +116,19 @@ impl CaState {
         self.retired.concat().concat()
     }
 
+    /// Fails if members would refuse the certificates of the current client CA.
+    pub fn check_not_retired(&self) -> Result<(), Error> {
+        let retired = bundle::parse(&self.retired_bundle());
+        for ca in bundle::parse(&self.current[0]) {
+            if retired.iter().any(|old| old.public_key() == ca.public_key() || ca.is_signed_by(old))
+            {
+                let why = "the new CA needs a new key, and no retired CA may be its issuer";
+                return Err(Error(why.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
     /// The fingerprint that join tokens name.
     pub fn fingerprint(&self) -> Result<String, Error> {
         Authority::fingerprint(&self.for_machines()[1])

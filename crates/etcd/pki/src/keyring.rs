@@ -143,20 +143,13 @@ impl Keyring {
         if bundle::parse(&former).iter().all(|ca| Key::of(ca, &replaced.keys[0]).is_none()) {
             replaced.state.retired.push([former, String::new()]);
         }
-        Ok(replaced)
+        replaced.state.check_not_retired().map(|()| replaced)
     }
 
     /// Whether there is a key for each trusted CA.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.state.trusted().all(|pair| self.signers(pair).is_ok())
-    }
-
-    /// Whether the operator has provided the client CA.
-    #[must_use]
-    pub fn has_external_ca(&self) -> bool {
-        let chain = bundle::parse(&self.state.current[0]);
-        chain.first().is_some_and(|ca| !ca.names().common_name.starts_with(CLIENT_CA_NAME))
     }
 
     /// Signs the certificates of a machine. The result includes the keys of the CAs.
@@ -217,4 +210,12 @@ impl Issued {
         let initial = || CaState { current: self.authorities.clone(), ..CaState::default() };
         self.state.clone().unwrap_or_else(initial)
     }
+}
+
+/// Whether the operator has provided the client CA with this chain.
+#[must_use]
+pub fn is_external_ca(chain: &str) -> bool {
+    bundle::parse(chain)
+        .first()
+        .is_some_and(|ca| !ca.names().common_name.starts_with(CLIENT_CA_NAME))
 }

@@ -37,6 +37,7 @@ pub use files::{
 };
 pub use keyring::{
     Authorities, CertificateProfile, Credential, Issued, Keyring, MachineKeys, PublicKeys,
+    is_external_ca,
 };
 pub use machine::{ClusterCache, MachineDir};
 pub use token::{Token, hash, new_secret, serial_of, serial_prefix};

@@ -194,6 +194,7 @@ impl MachineDir {
         CERTIFICATES.into_iter().zip([clients, peers, clients]).all(|(name, chain)| {
             let signers = bundle::parse(chain);
             self.certificate(name).zip(signers.first()).is_some_and(|(it, ca)| it.is_signed_by(ca))
+                && bundle::has_issuers_from(&self.text(name), chain)
         })
     }
 

@@ -19,13 +19,17 @@ impl Registry {
 
     /// The user certificates that are neither revoked nor replaced. They may have expired.
     pub fn certificates_in_use(&self) -> impl Iterator<Item = &Certificate> {
-        let valid = || self.certificates.iter().filter(|it| !it.is_revoked);
-        // A revoked replacement counts only if its file was written, as a later renewal shows.
+        let counts = |it: &Certificate| !it.is_revoked && !it.is_unconfirmed;
+        // Another replacement counts only if its file was written, as a later renewal shows.
         let written = BTreeSet::from_iter(self.certificates.iter().map(|it| &it.replaces));
         let replacing =
-            self.certificates.iter().filter(|it| !it.is_revoked || written.contains(&it.serial));
+            self.certificates.iter().filter(|it| counts(it) || written.contains(&it.serial));
         let replaced = BTreeSet::from_iter(replacing.map(|it| &it.replaces));
-        valid().filter(move |it| !replaced.contains(&it.serial))
+        let valid = self
+            .certificates
+            .iter()
+            .filter(move |it| counts(it) || !it.is_revoked && written.contains(&it.serial));
+        valid.filter(move |it| !replaced.contains(&it.serial))
     }
 
     /// The registry of a cluster that is restored from this one; `None` if nothing remains.
@@ -59,5 +63,34 @@ impl Token {
     #[must_use]
     pub fn id(&self) -> &str {
         self.hash.get(..12).unwrap_or(&self.hash)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renewal_replaces_a_certificate_only_when_its_file_was_written() {
+        let mut registry = Registry::default();
+        for (serial, replaces, is_unconfirmed, in_use) in [
+            ("first", "", false, "first"),
+            ("lost", "first", true, "first"),
+            ("written", "first", true, "first"),
+            ("lost too", "written", true, "written"),
+            ("confirmed", "written", false, "confirmed"),
+        ] {
+            let (serial, replaces) = (serial.into(), replaces.into());
+            registry.certificates.push(Certificate {
+                serial,
+                replaces,
+                is_unconfirmed,
+                ..Default::default()
+            });
+            assert_eq!(
+                Vec::from_iter(registry.certificates_in_use().map(|it| &it.serial)),
+                [in_use]
+            );
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -28,8 +28,10 @@ pub struct RevocationRules {
     pub serials: BTreeSet<String>,
     /// Serial numbers with one of these prefixes are revoked, too.
     pub serial_prefixes: Vec<String>,
-    /// A certificate with such a common name is revoked if its validity began by that time.
+    /// A certificate with such a common name is revoked if it was issued by that time.
     pub common_names: BTreeMap<String, SystemTime>,
+    /// The CAs whose certificates are valid from this long before they are issued.
+    pub backdating_cas: Vec<(ParsedCertificate, Duration)>,
     /// The prefixes of the serial numbers that are exempt from `common_names`.
     pub exempt_prefixes: Vec<String>,
     /// The CAs whose signatures no longer count.
@@ -139,8 +141,10 @@ impl RevocationRules {
     }
 
     fn revokes_name(&self, leaf: &ParsedCertificate) -> bool {
-        let (limit, serial) = (self.common_names.get(&leaf.names().common_name), leaf.serial());
-        limit >= Some(&leaf.validity()[0])
+        let Some(limit) = self.common_names.get(&leaf.names().common_name) else { return false };
+        let backdated = self.backdating_cas.iter().find(|(ca, _)| leaf.is_signed_by(ca));
+        let serial = leaf.serial();
+        *limit >= leaf.validity()[0] + backdated.map_or(Duration::ZERO, |(_, span)| *span)
             && !self.exempt_prefixes.iter().any(|it| serial.starts_with(it))
     }
 

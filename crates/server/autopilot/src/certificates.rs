@@ -125,12 +125,14 @@ pub fn revoke(pilot: &Pilot) {
     {
         note_own_key(pilot, &directory);
         rules.retired_cas = bundle::parse(&state.retired_bundle());
+        let own = state.trusted().flat_map(|[chain, _]| bundle::parse(&bundle::first(chain)));
+        rules.backdating_cas = own.map(|ca| (ca, pki::BACKDATED)).collect();
         rules.spared_keys = state.spared_keys;
     }
     pilot.listeners.peers.set_rules(rules.clone());
     for (user, time) in &registry.revoked_users {
         let issued = UNIX_EPOCH + Duration::from_secs(time.unsigned_abs());
-        rules.common_names.insert(user.clone(), issued - pki::BACKDATED);
+        rules.common_names.insert(user.clone(), issued);
     }
     let listed =
         registry.certificates.iter().filter(|it| rules.common_names.contains_key(&it.user));

@@ -92,6 +92,11 @@ pub fn has_served(data: &Path) -> bool {
     Lineage::read(data).is_some()
 }
 
+/// Whether `--force-new-cluster` was interrupted on this data directory.
+pub fn is_force_unfinished(data: &Path) -> Result<bool, String> {
+    Ok(RecoveryFiles::at(data).force_token().map_err(|error| error.to_string())?.is_some())
+}
+
 /// The timeline of the data in this directory.
 pub(crate) fn recorded_timeline(data: &Path) -> Result<Timeline, String> {
     Ok(RecoveryFiles::at(data).timeline().map_err(|error| error.to_string())?.timeline)

@@ -13,17 +13,22 @@ use upkeep::question::Question;
 use crate::exchange::json;
 use crate::pilot::{Pilot, from_now};
 
-/// Lists a machine, unless it is listed. It succeeds any other one with its URL.
+/// Lists a machine at its URL, where it succeeds any other one. A restored registry can have an
+/// earlier URL of it.
 pub fn register(registry: &mut Registry, credential: &Credential) {
     let hash = pki::hash(&credential.secret);
-    if registry.machines.iter().any(|machine| machine.hash == hash) {
-        return;
-    }
     let (name, peer_url) = (credential.name.clone(), credential.peer_url.clone());
-    for former in &mut registry.machines {
+    for former in registry.machines.iter_mut().filter(|it| it.hash != hash) {
         former.is_revoked |= former.peer_url == peer_url;
     }
-    registry.machines.push(proto::message!(Machine { hash: hash, name: name, peer_url: peer_url }));
+    match registry.machines.iter_mut().find(|machine| machine.hash == hash) {
+        Some(known) => known.peer_url = peer_url,
+        None => registry.machines.push(proto::message!(Machine {
+            hash: hash,
+            name: name,
+            peer_url: peer_url
+        })),
+    }
 }
 
 /// Gives a registry CAs that it has not seen. Tokens and machines that a rotation has shut out must
@@ -55,7 +60,7 @@ pub(crate) fn check(
         Some(known) if known.peer_url == *peer_url => return Ok(()),
         Some(known) => {
             let why = format!("the credential is for another address, {}", known.peer_url);
-            return Err(Status::invalid_argument(format!("{why}; see `etcdd move --help`")));
+            return Err(Status::invalid_argument(format!("{why}; run `etcdd move --address`")));
         }
         None => check_token(token_secret, registry)?,
     }
@@ -209,4 +214,19 @@ fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> 
         None => "the token is wrong, was revoked, or has long expired",
     };
     Err(Status::unauthenticated(format!("{why}; `etcdctl token create` prints a new token")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_machine_does_not_revoke_one_that_has_left_its_address() {
+        let mut registry = Registry::default();
+        for names in [["a", "a", "old"], ["a", "a", "new"], ["b", "b", "old"]] {
+            let [secret, name, peer_url] = names.map(String::from);
+            register(&mut registry, &Credential { secret, name, peer_url });
+        }
+        assert_eq!(Vec::from_iter(registry.machines.iter().map(|it| it.is_revoked)), [false; 2]);
+    }
 }

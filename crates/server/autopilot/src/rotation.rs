@@ -72,7 +72,7 @@ async fn start(pilot: &Pilot, present: &Keyring, request: &CaRotateRequest) -> R
     let (state, directory) = (&present.state, pilot.machine_dir()?);
     let prepare = || -> Result<Keyring, String> {
         let is_given = !certificate_pem.is_empty() || !key_pem.is_empty();
-        if !is_given && present.has_external_ca() && !request.force {
+        if !is_given && pki::is_external_ca(&state.current[0]) && !request.force {
             return Err(
                 "this cluster has your own client CA; pass its successor with --authority-cert \
                         and --authority-key, or use --force to generate one"
@@ -81,13 +81,8 @@ async fn start(pilot: &Pilot, present: &Keyring, request: &CaRotateRequest) -> R
         }
         let clients = is_given.then(|| Authority::adopt(certificate_pem, key_pem)).transpose()?;
         let next = Keyring::from(Authorities::generate(clients)?);
-        let former = bundle::parse(&(bundle::first(&state.current[0]) + &state.retired_bundle()));
-        for ca in bundle::parse(&next.state.current[0]) {
-            if former.iter().any(|old| old.public_key() == ca.public_key() || ca.is_signed_by(old))
-            {
-                return Err("the new CA needs a new key, and no former CA may be its issuer".into());
-            }
-        }
+        let started = state.trusting(next.state.current.clone());
+        started.reissuing().concluded(BTreeSet::new()).check_not_retired()?;
         let (config, own) = (pilot.effective_config()?, directory.credential()?);
         // Name constraints must allow the addresses of all machines.
         for machine in pilot.cluster().0.machines.iter().filter(|it| !it.is_revoked) {
@@ -130,6 +125,10 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
 }
 
 async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
+    if pki::is_external_ca(&state.newest()[0]) && !request.force {
+        let why = "this retires your new CA for good, with all its certificates; add --force";
+        return Err(Status::aborted(why));
+    }
     let new_id = signer_id(state)?;
     let change = |registry: &mut Registry| {
         if let Some(moved) =
@@ -165,7 +164,14 @@ async fn commit(
 
 /// Ends the user certificates of a retired CA. Unlike revoked ones, they can be renewed.
 fn expire(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
-    for certificate in registry.certificates.iter_mut().filter(|it| is_retired(&it.ca)) {
+    // The replaced ones would take the room of later renewals.
+    let in_use = BTreeSet::from_iter(registry.certificates_in_use().map(|it| it.serial.clone()));
+    registry.certificates.retain(|it| {
+        it.is_revoked || it.is_unconfirmed || !is_retired(&it.ca) || in_use.contains(&it.serial)
+    });
+    for certificate in
+        registry.certificates.iter_mut().filter(|it| !it.is_revoked && is_retired(&it.ca))
+    {
         certificate.expires = certificate.expires.min(from_now(Duration::ZERO));
     }
 }
@@ -240,7 +246,8 @@ fn described(pilot: &Pilot, state: &CaState, survey: &Survey) -> Result<CaStatus
         let clients = report.iter().flat_map(|report| &report.clients);
         for client in clients.filter(|it| it.is_old && (is_last || !it.is_machine)) {
             let why = format!("uses old certificate {} at {}", client.serial, label(member));
-            add("connection", &client.user, &why, true);
+            let user = if client.user.is_empty() { "(no common name)" } else { &client.user };
+            add("connection", user, &why, true);
         }
     }
     Ok(message!(CaStatusResponse {

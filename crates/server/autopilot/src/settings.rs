@@ -4,6 +4,7 @@
 //! `flags` follows the flags that the members run with, for the machines that join or restore.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use config::{AutoCompaction, Config};
 use metrics::Page;
@@ -169,6 +170,9 @@ fn edited(
     let target = &values["backup-target"];
     for name in changed.into_keys() {
         match &*name {
+            "backup-target" if Path::new(target).starts_with(&base.data_dir) => {
+                return Err("backup-target must be outside the data directory".to_owned());
+            }
             "backup-target"
                 if target.is_empty() || target.starts_with('/') || target.contains("://") => {}
             "backup-target" => {

@@ -1,5 +1,6 @@
 //! Issues, renews and revokes the certificates of users.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use pki::{Authority, CaState, Purpose, Subject, bundle};
@@ -16,13 +17,16 @@ use crate::survey;
 /// The longest common name that X.509 allows.
 const USER_BYTES_MAX: usize = 64;
 
-/// The length of the serial numbers that users get.
-const SERIAL_DIGITS: usize = 32;
+/// The lengths of random serial numbers, by RFC 5280. A shorter text is taken for a user's name.
+const SERIAL_DIGITS: RangeInclusive<usize> = 14..=40;
 
 pub(crate) async fn issue(
     pilot: &Pilot,
     request: CertIssueRequest,
 ) -> Result<CertIssueResponse, Status> {
+    if !request.confirms.is_empty() {
+        return confirm(pilot, &request.confirms).await;
+    }
     let (name, life) = (&request.user, life(request.life_seconds)?);
     if !(1..=USER_BYTES_MAX).contains(&name.len()) {
         return Err(Status::invalid_argument(format!("a user needs 1 to {USER_BYTES_MAX} bytes")));
@@ -47,7 +51,8 @@ pub(crate) async fn issue(
                 .as_ref()
                 .ok_or_else(|| Status::invalid_argument("there is nothing to renew"))?;
             let listed = renewable(registry, state, former, name)?;
-            let is_valid = former.verify(&bundle::parse(&state.newest()[0]), None).is_ok();
+            let is_valid = former.verify(&bundle::parse(&state.newest()[0]), None).is_ok()
+                && bundle::has_issuers_from(&request.former_pem, &state.newest()[0]);
             if is_valid && listed.expires > from_now(life / 2) {
                 response.certificate = Some(listed);
                 return Ok(response);
@@ -64,7 +69,8 @@ pub(crate) async fn issue(
             life_seconds: request.life_seconds,
             ca: ca,
             replaces: former.as_ref().map(ParsedCertificate::serial).unwrap_or_default(),
-            is_anonymous: request.is_anonymous
+            is_anonymous: request.is_anonymous,
+            is_unconfirmed: request.is_renewal
         }));
         registry.certificates.extend(response.certificate.clone());
         check_room(registry).map(|()| response)
@@ -76,9 +82,21 @@ pub(crate) async fn issue(
     Ok(response)
 }
 
+/// Until this call, a CA rotation and the expiry warnings assume that the former file is in use.
+async fn confirm(pilot: &Pilot, serial: &str) -> Result<CertIssueResponse, Status> {
+    let confirmed = pilot.change(|registry, _| {
+        let listed = registry.certificates.iter_mut().find(|it| it.serial == serial);
+        listed
+            .ok_or_else(|| Status::not_found("no certificate has this serial number"))?
+            .is_unconfirmed = false;
+        Ok(CertIssueResponse::default())
+    });
+    confirmed.await
+}
+
 /// Revokes the certificates with this user or serial number, and returns how many there are.
 pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<usize, Status> {
-    let serial = name.replace(':', "").to_ascii_lowercase();
+    let serial = name.replace([':', ' '], "").trim_start_matches("00").to_ascii_lowercase();
     let is_named = |number: &str, user: &str| number == serial || !name.is_empty() && user == name;
     // A connection outlives its certificate, and also the record of it.
     let reports =
@@ -92,8 +110,13 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<usize, Status> {
             expires: client.expires.max(from_now(Duration::ZERO))
         })
     }));
-    let is_serial =
-        serial.len() == SERIAL_DIGITS && serial.chars().all(|it| it.is_ascii_hexdigit());
+    let is_serial = SERIAL_DIGITS.contains(&serial.len())
+        && serial.chars().all(|it| it.is_ascii_hexdigit())
+        && pilot.cluster().0.certificates.iter().all(|it| it.user != name);
+    let is_longer = |it: &Certificate| it.serial != serial && it.serial.contains(&serial);
+    if is_serial && pilot.cluster().0.certificates.iter().any(is_longer) {
+        return Err(Status::invalid_argument("this is only a part of a listed serial number"));
+    }
     if is_serial && pilot.handle.can_revoke_unlisted() {
         unlisted.push(message!(Certificate {
             serial: serial.clone(),

@@ -48,6 +48,8 @@ pub struct ClusterConfig {
     pub force_new: bool,
     /// `--force-new-cluster-again`
     pub force_again: String,
+    /// What follows `@` in `--force-new-cluster-on`. Each ID acts only once on a data directory.
+    pub force_id: Option<String>,
     /// Whether the force counts as interrupted until `etcdd join` has finished its own steps.
     pub force_has_more_steps: bool,
     /// `--corrupt-check-time`; `None` disables the check.
@@ -110,8 +112,9 @@ impl ClusterConfig {
             enable_v2: settings.bool("enable-v2"),
             force_new: match settings.text("force-new-cluster-on") {
                 "" => settings.bool("force-new-cluster"),
-                name => name == settings.text("name"),
+                name => name.split('@').next() == Some(settings.text("name")),
             },
+            force_id: settings.text("force-new-cluster-on").split_once('@').map(|it| it.1.into()),
             force_has_more_steps: false,
             force_again: settings.text("force-new-cluster-again").to_owned(),
             corrupt_check_interval: interval(settings, "corrupt-check-time")?,

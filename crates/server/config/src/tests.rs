@@ -324,8 +324,7 @@ fn the_log_lists_the_settings_as_etcd_does() {
 
 #[test]
 fn a_force_can_name_its_member() {
-    let is_forced = |name| {
-        crate::Config::from_flags([name, "--force-new-cluster-on=b"]).unwrap().cluster.force_new
-    };
+    let is_forced =
+        |name| Config::from_flags([name, "--force-new-cluster-on=b"]).unwrap().cluster.force_new;
     assert_eq!(["--name=a", "--name=b"].map(is_forced), [false, true]);
 }

@@ -43,6 +43,7 @@ pub(crate) use home::sync_names as sync_directory;
 /// The files of `recovery_files.rs` in `member`.
 pub(crate) const TIMELINE: &str = "timeline.json";
 pub(crate) const FORCE_TOKEN: &str = "forced";
+pub(crate) const FORCE_IDS: &str = "forced-ids";
 
 /// Only the owner has access, as with etcd.
 pub(crate) const MODE: u32 = 0o700;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use recovery::fencing::TimelineRecord;
 
 use crate::Error;
-use crate::directory::{FORCE_TOKEN, TIMELINE, refused, sync_directory};
+use crate::directory::{FORCE_IDS, FORCE_TOKEN, TIMELINE, refused, sync_directory};
 
 /// The files of one data directory. Each write is atomic and durable.
 #[derive(Clone, Debug)]
@@ -69,6 +69,25 @@ impl RecoveryFiles {
     /// When the file system reports an error.
     pub fn set_force_token(&self, token: Option<&str>) -> Result<(), Error> {
         self.write(FORCE_TOKEN, token)
+    }
+
+    /// The IDs of `--force-new-cluster-on` with which this member has started, one in each line.
+    ///
+    /// # Errors
+    ///
+    /// When the file cannot be read.
+    pub fn force_ids(&self) -> Result<String, Error> {
+        Ok(String::from_utf8_lossy(&self.read(FORCE_IDS)?.unwrap_or_default()).into_owned())
+    }
+
+    /// Adds such an ID.
+    ///
+    /// # Errors
+    ///
+    /// When the file cannot be replaced.
+    pub fn add_force_id(&self, id: Option<&str>) -> Result<(), Error> {
+        let Some(id) = id else { return Ok(()) };
+        self.write(FORCE_IDS, Some(&format!("{}{id}\n", self.force_ids()?)))
     }
 
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {

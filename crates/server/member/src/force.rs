@@ -22,6 +22,11 @@ pub(crate) fn settle(config: &mut Config, stores: &ChosenStores) -> Result<Optio
     }
     let files = RecoveryFiles::at(&config.data_dir);
     let (stored, urls) = (files.force_token()?, config.advertise_peer_urls.to_strings().join(","));
+    let used = files.force_ids()?;
+    if config.cluster.force_id.take_if(|id| used.lines().any(|it| it == *id)).is_some() {
+        warn!("ignoring --force-new-cluster-on, because an earlier start had the same ID");
+        config.cluster.force_new = false;
+    }
     // The inspection fails for a directory of etcd. The start reports any other cause.
     let contents = || DataDir::at(&config.site(), stores).inspect(stores);
     let has_data = || !contents().is_ok_and(|it| !it.has_engine || !it.has_log);
@@ -68,6 +73,22 @@ pub(crate) fn settle(config: &mut Config, stores: &ChosenStores) -> Result<Optio
     }
     // The letter keeps YAML from reading the token as a number.
     Ok(Some(format!("t{:x} {urls}", random_id() >> 32)))
+}
+
+/// Uses up a flag that is refused because the cluster works. Otherwise a supervisor would restart
+/// the member until the next outage, and its stale data would replace the cluster's.
+pub(crate) fn refuse(config: &Config, record: Option<&str>, why: String) -> Error {
+    let files = RecoveryFiles::at(&config.data_dir);
+    let record = record.filter(|_| config.data_dir.join("member").exists());
+    let disarm = || match record.and_then(|it| it.split_once(' ')) {
+        Some((token, _)) if files.force_token()?.as_deref() != Some(UNFINISHED) => {
+            files.set_force_token(record)?;
+            files.add_force_id(config.cluster.force_id.as_deref())?;
+            Ok(format!("{why}; later starts ignore it without --force-new-cluster-again={token}"))
+        }
+        _ => Ok(why),
+    };
+    disarm().map_or_else(|error: Error| error, Error::Bootstrap)
 }
 
 /// Logs etcd's line. A script may stop the member as soon as it appears.

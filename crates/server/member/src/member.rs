@@ -12,6 +12,7 @@ use services::Services;
 use tracing::{info, warn};
 
 use crate::failure::{End, Failure};
+use crate::force;
 use crate::plan::{Plan, Settled};
 use crate::serving::{Addresses, Routes, Servers, log_lines};
 use crate::start::{self, Running};
@@ -49,7 +50,7 @@ impl Member {
             let connector = plan.reach().connector;
             Box::pin(presence::check_quorum_lost(&plan.config, &connector))
                 .await
-                .map_err(Error::Bootstrap)?;
+                .map_err(|why| force::refuse(&plan.config, plan.force_token.as_deref(), why))?;
         }
         let mut servers = addresses.serve(&plan, routes);
         // Boxed, because the future is large and its caller lives as long as the member.

@@ -50,7 +50,7 @@ pub(crate) struct Plan {
     pub(crate) security: Security,
     pub(crate) resources: Resources,
     /// Is set if the member was started with `--force-new-cluster`, even if that is ignored.
-    force_token: Option<String>,
+    pub(crate) force_token: Option<String>,
     pub(crate) release: &'static str,
 }
 
@@ -435,6 +435,7 @@ impl Plan {
         }
         if files.force_token()? != self.force_token {
             files.set_force_token(self.force_token.as_deref())?;
+            files.add_force_id(self.config.cluster.force_id.as_deref())?;
         }
         if force_new_cluster {
             force::log_finished(&handle, former_commit);

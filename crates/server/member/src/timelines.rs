@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::ask;
+use crate::force;
 use crate::plan::{Plan, blocking};
 
 /// How often a member with a leader looks for other timelines. Alerts are evaluated less often.
@@ -57,10 +58,14 @@ async fn check_not_recovered(plan: &Plan) -> Result<(), Error> {
     let others = members.into_iter().filter(|member| member.name != config.name);
     let reports = dial(plan, others.flat_map(|member| member.peer_urls).collect()).await;
     match reports.iter().find(|(_, it)| it.has_leader && !it.timeline.ancestors.is_empty()) {
-        Some((url, _)) => Err(Error::Bootstrap(format!(
-            "a restored or forced cluster works at {url}; omit --force-new-cluster, or stop that \
-             cluster first"
-        ))),
+        Some((url, _)) => Err(force::refuse(
+            config,
+            plan.force_token.as_deref(),
+            format!(
+                "a restored or forced cluster works at {url}; omit --force-new-cluster, or stop \
+                 that cluster first"
+            ),
+        )),
         None => Ok(()),
     }
 }

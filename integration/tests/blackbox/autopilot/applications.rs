@@ -41,7 +41,7 @@ fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
     let root = certify(folder.join("company"), "Root", None, &[is_ca]);
     let [first, second] = ["first", "second"].map(|name| {
         let limits = [is_ca, "nameConstraints=critical,permitted;DNS:corp.example"];
-        let own = certify(folder.join(name), "Team", Some([&root; 2]), &limits);
+        let own = certify(folder.join(name), "Team/DC=example/DC=corp", Some([&root; 2]), &limits);
         let chain = own.with_extension("chain");
         fs::write(&chain, [&root, &own].map(|it| fs::read(it).unwrap()).concat()).unwrap();
         [
@@ -79,11 +79,18 @@ fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
     check_fails(&etcdctl, "ca start", "your own client CA");
     check_fails(&etcdctl, &format!("ca start {}", first.join(" ")), "a new key");
     etcdctl.run(&["ca", "start", &second[0], &second[1]]);
+    check_fails(&etcdctl, "ca abort", "for good");
     for step in ["reissue", "finish"] {
         etcdctl.run(&["ca", step, "--force"]);
     }
     check("--renew");
     assert!(!by_first.can_put(&a));
+
+    for step in ["start", "reissue", "finish"] {
+        etcdctl.run(&["ca", step, "--force"]);
+    }
+    let [ca, ..] = Identity::issue(&a, "user", &["--renew"]).files();
+    assert_eq!(fs::read_to_string(ca).unwrap().matches("BEGIN").count(), 1, "the root is gone");
 }
 
 #[test]
@@ -193,4 +200,24 @@ fn revocations_cover_an_earlier_point_and_the_certificates_of_a_drill() {
     assert!(rehearsed.can_put(&a));
     etcdctl.run(&["cert", "revoke", "web.a"]);
     until("the revocation", || !rehearsed.can_put(&a));
+}
+
+#[test]
+fn a_certificate_from_a_second_ca_is_revoked_by_its_serial_number_or_its_user() {
+    let mut a = Machine::new("a");
+    a.init(&[]);
+    let folder = a.folder.path();
+    let ca = certify(folder.join("second"), "Second", None, &["basicConstraints=critical,CA:TRUE"]);
+    let [own, second] = [&a.file("ca.crt"), &ca].map(|it| fs::read_to_string(it).unwrap());
+    let without_key = &second[second.find("-----BEGIN CERTIFICATE").unwrap()..];
+    fs::write(a.file("ca.crt"), own + without_key).unwrap();
+    cert_issue(&a, "user", &["--prefix=app/"]);
+    let [one, other] = ["one", "other"].map(|name| {
+        Identity::of_file(Some(certify(folder.join(name), "user", Some([&ca; 2]), &[])))
+    });
+    for (identity, name) in [(&one, one.serial()), (&other, "user".to_owned())] {
+        assert!(identity.can_put(&a));
+        a.etcdctl().run(&["cert", "revoke", &name]);
+        until("the revocation", || !identity.can_put(&a));
+    }
 }

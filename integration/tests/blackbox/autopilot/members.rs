@@ -21,6 +21,9 @@ fn a_lost_disk_is_repaired_and_a_lost_machine_is_replaced() {
     cluster.members[0].kill();
     cluster.members[0].add_flag("--force-new-cluster".into());
     cluster.members[0].fail_to_start(&["the cluster still works"]);
+    // The refusal has used up the flag.
+    cluster.members[0].start();
+    cluster.members[0].kill();
     cluster.members[0].remove_flags("--force-new-cluster");
     cluster.members[0].wipe();
     cluster.members[0].start();
@@ -150,4 +153,22 @@ fn the_preferred_member_leads_unless_its_disk_stalls() {
     fs::remove_file(&stall).expect("the file exists");
     put(&cluster.members[2], "key");
     assert_ne!(cluster.leader(), 2);
+}
+
+#[test]
+fn a_force_with_an_id_is_not_repeated_after_a_normal_start() {
+    let mut cluster = Cluster::start(1);
+    let member = &mut cluster.members[0];
+    for (flag, line) in [
+        ("m0@1", "forcing restart member"),
+        ("", harness::READY_LINE),
+        ("m0@1", "an earlier start had the same ID"),
+        ("m0@2", "forcing restart member"),
+    ] {
+        member.kill();
+        member.remove_flags("--force-new-cluster-on");
+        member.add_flag(format!("--force-new-cluster-on={flag}"));
+        member.start();
+        member.process().wait_for_line(line, PATIENCE).unwrap();
+    }
 }

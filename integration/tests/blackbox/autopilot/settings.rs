@@ -11,6 +11,7 @@ use super::identities::Identity;
 use super::{
     RECIPIENT, append_setting, check_fails, identity_files, put_and_wait_for_backup, wait_for_line,
 };
+use crate::disk_full::Disk;
 
 const QUOTA: &str = "quota-backend-bytes";
 
@@ -127,4 +128,21 @@ fn flags_merge_with_the_defaults_and_a_damaged_configuration_is_reported() {
     }
     fs::copy(a.file("etcdd.conf.orig"), a.file("etcdd.conf")).unwrap();
     a.spawn(&["init"]).wait_for(READY_LINE);
+}
+
+#[test]
+fn a_backup_that_does_not_fit_on_the_data_disk_uses_the_spill_directory() {
+    let (disk, target) = (Disk::of_size("96m"), TempDir::new().unwrap());
+    let (mut a, target) = (Machine::new("a"), target.path().to_str().unwrap());
+    let wal_dir = format!("--wal-dir={}", a.folder.path().join("wal").display());
+    a.init(&[&format!("--data-dir={}", disk.path().display()), "--", &wal_dir]);
+    let etcdctl = a.etcdctl();
+    for _ in 0..50 {
+        etcdctl.run_with_input(&["put", "key"], &"x".repeat(1 << 20));
+    }
+    etcdctl.run(&["config", "set", &format!("backup-target={target}"), "backup-interval=1s"]);
+    a.wait_for("see --backup-spill-dir");
+    append_setting(&a, &format!("ETCD_BACKUP_SPILL_DIR={}", a.folder.path().display()));
+    a.spawn(&["init"]).wait_for(READY_LINE);
+    put_and_wait_for_backup(&etcdctl, "last", target);
 }

@@ -28,6 +28,7 @@ fn a_machine_moves_with_its_member_and_another_one_replaces_it() {
     namesake.check_refused(&["join", &token], "add --replace");
     namesake.check_refused(&["join", &token, "--replace"], "still runs");
     c.stop();
+    namesake.check_refused(&["join", &token, "--replace", "--", "--backup-interval=x"], "interval");
     namesake.spawn(&["join", &token, "--replace"]).wait_for(READY_LINE);
     wait_for_roles(&namesake.etcdctl(), "a b c", "");
     assert!(c.spawn(&["join"]).process.take().unwrap().wait(PATIENCE).unwrap().success());
@@ -84,6 +85,8 @@ fn a_voter_that_the_quorum_needs_moves_by_force() {
     b.spawn(&["join", &token]);
     until("the keys", || b.file("peer-ca.key").exists());
     a.stop().change_address().spawn(&["move", "--timeout=0s"]).wait_for("add --force");
+    a.spawn(&["move", "--force", "--address", &b.host, "--port", &b.port.to_string()])
+        .wait_for("another machine is registered");
     a.spawn(&["move", "--force"]).wait_for("changed the address");
     wait_for_roles(&b.etcdctl(), "a b", "");
 }

@@ -26,6 +26,7 @@ template:
     {{- end }}
     {{- include "etcdd.pod" . | nindent 4 }}
     restartPolicy: Never
+    terminationGracePeriodSeconds: 1
     containers:
       - name: etcdctl
         {{- include "etcdd.container" . | nindent 8 }}
@@ -34,6 +35,7 @@ template:
           {{- toYaml $command | nindent 10 }}
           {{- if $usesApi }}
           - --statefulset={{ $name }}
+          - --run={{ .Release.Revision }}
           {{- end }}
           - --voters={{ include "etcdd.voters" . }}
           - --members={{ range until (int .Values.replicas) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}{{ end }}

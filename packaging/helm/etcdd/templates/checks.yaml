@@ -1,7 +1,7 @@
 {{- /* The rules that the schema cannot express. */}}
 {{- $name := include "etcdd.name" . }}
-{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) }}
-  {{- fail (printf "the name %s must begin with a letter, and have no dot and at most 52 characters" $name) }}
+{{- if or (not (regexMatch "^[a-z][a-z0-9-]{0,50}[a-z0-9]$" $name)) (regexMatch "^(on|off|yes|no|true|false|null)$" $name) }}
+  {{- fail (printf "the name %s must be a DNS label of 2 to 52 characters that begins with a letter, and no YAML keyword" $name) }}
 {{- end }}
 {{- $tls := include "etcdd.tls" . | fromJson }}
 {{- with .Values }}
@@ -40,6 +40,9 @@
   {{- if ne . (include "etcdd.founders" $) }}
     {{- fail (printf "the founders must stay %s: keep founders, clusterDomain and tls.peerSecret; without peer TLS, set tls.certManager.peers=false" .) }}
   {{- end }}
+{{- end }}
+{{- if and (dig "metadata" "annotations" "etcdd/paused" "" $live) (not (include "etcdd.guardsQuorum" .)) }}
+  {{- fail "a failed upgrade has paused updates; repeat it or roll it back before you turn off the hooks" }}
 {{- end }}
 {{- /* Under another name, an empty cluster would replace the present one. */}}
 {{- if .Release.IsUpgrade }}

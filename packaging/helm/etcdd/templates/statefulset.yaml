@@ -93,7 +93,9 @@ spec:
             - --backup-encrypt-to={{ join "," . }}
             {{- end }}
             {{- with .Values.recoverFrom }}
-            - --force-new-cluster-on={{ . }}
+            {{- /* A rollback repeats the ID, and so forces nothing. `helm template` has no revisions. */}}
+            {{- $uid := lookup "apps/v1" "StatefulSet" $.Release.Namespace $name | dig "metadata" "uid" "" }}
+            - --force-new-cluster-on={{ . }}{{ if $uid }}@{{ trunc 8 $uid }}-{{ $.Release.Revision }}{{ end }}
             {{- end }}
             {{- if $backup.restore }}
             - --autopilot-restore

@@ -24,7 +24,7 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// How long a request may take. The job is retried after a failure.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The objects in this pod's namespace. A missing object is `None`.
+/// The objects in this pod's namespace. A missing object or a failed precondition is `None`.
 pub(super) struct KubernetesApi<'a> {
     call: &'a Call,
     namespace: String,
@@ -105,7 +105,7 @@ async fn send(
     let response =
         Connection::over(TokioIo::new(stream)).await?.exchange(request, RESPONSE_BYTES_MAX).await?;
     match response.status() {
-        StatusCode::NOT_FOUND => Ok(None),
+        StatusCode::NOT_FOUND | StatusCode::CONFLICT => Ok(None),
         status if status.is_success() => Ok(Some(serde_json::from_slice(response.body())?)),
         status => {
             Err(format!("{status}: {}", String::from_utf8_lossy(response.body()).trim()).into())

@@ -80,6 +80,12 @@ impl Lifecycle {
                 self.stage = Stage::Canvassing(holding, founders);
                 vec![Effect::ListBackups]
             }
+            // A force has removed this emptied member before it received any data.
+            Course::Retire
+                if note == Some(RepairNote::Outdated) && canvass.has_missed_recovery() =>
+            {
+                self.set_aside(Aside::Replaced)
+            }
             Course::Retire => vec![end(Some(StartRefusal::Removed), Next::Retire)],
             Course::SetAside => self.set_aside(Aside::Replaced),
             Course::TakePlace(known, own) => {

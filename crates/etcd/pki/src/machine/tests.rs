@@ -76,3 +76,12 @@ fn a_rotation_drops_the_old_cas_and_keys_and_keeps_an_added_ca() {
     assert_eq!(machine.text("ca.crt"), next.state.current[0].clone() + &added);
     assert_eq!(machine.keyring().unwrap().keys, next.keys);
 }
+
+#[test]
+fn a_replacement_must_not_depend_on_the_ca_that_it_retires() {
+    let (keyring, mut next) = (new_keyring(), Authority::generate("next").unwrap());
+    let mut state = keyring.clone().with_client_ca(next.clone()).unwrap().state;
+    next.certificate += &keyring.state.current[0];
+    state.current[0] = next.certificate;
+    assert!(state.check_not_retired().unwrap_err().to_string().contains("retired"));
+}

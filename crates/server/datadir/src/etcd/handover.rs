@@ -23,14 +23,23 @@ use std::path::{Path, PathBuf};
 use super::exchange::{former_files, move_entries, names};
 use super::{DB, WAL, snap_folder, wal_folder};
 use crate::directory::{
-    COMMITTED, FORCE_TOKEN, LEAVING, TIMELINE, log_folder, refused, sync, write_placeholder,
+    COMMITTED, FORCE_IDS, FORCE_TOKEN, LEAVING, TIMELINE, log_folder, refused, sync,
+    write_placeholder,
 };
 use crate::target::{create, remove};
 use crate::{Error, PartNames};
 
 /// What etcdd may have in `member`, besides the folders of its parts.
-const OWN_ENTRIES: [&str; 7] =
-    [home::HighWaterMark::FILE, FORCE_TOKEN, TIMELINE, "lsm", "repair", "reserve", "spool"];
+const OWN_ENTRIES: [&str; 8] = [
+    home::HighWaterMark::FILE,
+    FORCE_IDS,
+    FORCE_TOKEN,
+    TIMELINE,
+    "lsm",
+    "repair",
+    "reserve",
+    "spool",
+];
 
 /// The handover of one data directory.
 pub(super) struct Handover<'a> {

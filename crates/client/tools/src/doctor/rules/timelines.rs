@@ -49,7 +49,8 @@ fn describe(side: &TimelineSide, other: &Timeline) -> String {
     let TimelineSide { timeline, urls, revision, has_leader } = side;
     let origin = match timeline.compare(other) {
         TimelineRelation::Ancestor => "the original",
-        TimelineRelation::Unrelated | TimelineRelation::Unknown => "no common ancestor",
+        TimelineRelation::Unrelated => "no common ancestor",
+        TimelineRelation::Unknown => "unknown origin",
         _ => "restored or forced",
     };
     let writes = counted(timeline.writes_since_fork(other, *revision), "write");
