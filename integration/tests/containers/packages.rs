@@ -22,11 +22,12 @@ const START_UNIT: &str = r#"unit=/usr/lib/systemd/system/etcdd.service
 
 /// The container has no default route. The service's user cannot enter `/closed` at first.
 const INIT_AS_ROOT: &str = r#"umask 077; mkdir /closed
-    etcdd init 2>&1 | grep 'set --address'
-    init="etcdd init --address=127.0.0.1 --start=false --data-dir=/disk/new/data"
-    $init -- --wal-dir=/closed/new/wal 2>&1 | grep 'as the user etcdd: cannot write to /closed'
+    init() { etcdd init --start=false --data-dir=/disk/new/data "$@" 2>&1 | tee /dev/stderr; }
+    init | grep 'set --address'
+    flags='--address=127.0.0.1 -- --wal-dir=/closed/new/wal'
+    init $flags | grep 'as the user etcdd: cannot write to /closed'
     chmod 755 /closed
-    $init -- --wal-dir=/closed/new/wal | grep 'etcdd join'"#;
+    init $flags | grep 'etcdd join'"#;
 
 const START_WITH_EMPTY_FILE: &str = r#": > /etc/etcdd/machine/etcdd.conf
     check=$(sed -n 's/\$\$/$/; s/^ExecStartPre=//p' /usr/lib/systemd/system/etcdd.service)
