@@ -23,7 +23,9 @@ pub(crate) fn settle(config: &mut Config, stores: &ChosenStores) -> Result<Optio
     let files = RecoveryFiles::at(&config.data_dir);
     let (stored, urls) = (files.force_token()?, config.advertise_peer_urls.to_strings().join(","));
     let used = files.force_ids()?;
-    if config.cluster.force_id.take_if(|id| used.lines().any(|it| it == *id)).is_some() {
+    let is_replayed =
+        config.cluster.force_id.take_if(|id| used.lines().any(|it| it == *id)).is_some();
+    if is_replayed {
         warn!("ignoring --force-new-cluster-on, because an earlier start had the same ID");
         config.cluster.force_new = false;
     }
@@ -32,7 +34,11 @@ pub(crate) fn settle(config: &mut Config, stores: &ChosenStores) -> Result<Optio
     let has_data = || !contents().is_ok_and(|it| !it.has_engine || !it.has_log);
     if !config.cluster.force_new {
         let is_interrupted = stored.as_deref() == Some(UNFINISHED) && has_data();
-        return if is_interrupted { Err(Error::DataDir(INTERRUPTED.into())) } else { Ok(None) };
+        if is_interrupted {
+            return Err(Error::DataDir(INTERRUPTED.into()));
+        }
+        // The token stays as long as the flag does, so that a new ID alone does not force again.
+        return Ok(is_replayed.then(|| new_record(&urls)));
     }
     if config.cluster.force_has_more_steps {
         return Ok(Some(UNFINISHED.into()));
@@ -71,8 +77,12 @@ pub(crate) fn settle(config: &mut Config, stores: &ChosenStores) -> Result<Optio
             return Ok(stored);
         }
     }
+    Ok(Some(new_record(&urls)))
+}
+
+fn new_record(urls: &str) -> String {
     // The letter keeps YAML from reading the token as a number.
-    Ok(Some(format!("t{:x} {urls}", random_id() >> 32)))
+    format!("t{:x} {urls}", random_id() >> 32)
 }
 
 /// Uses up a flag that is refused because the cluster works. Otherwise a supervisor would restart

@@ -435,6 +435,8 @@ impl Plan {
         }
         if files.force_token()? != self.force_token {
             files.set_force_token(self.force_token.as_deref())?;
+        }
+        if self.force_token.is_some() {
             files.add_force_id(self.config.cluster.force_id.as_deref())?;
         }
         if force_new_cluster {

@@ -163,7 +163,11 @@ fn a_force_with_an_id_is_not_repeated_after_a_normal_start() {
         ("m0@1", "forcing restart member"),
         ("", harness::READY_LINE),
         ("m0@1", "an earlier start had the same ID"),
-        ("m0@2", "forcing restart member"),
+        ("m0@2", "the previous start had it too"),
+        ("", harness::READY_LINE),
+        ("m0@2", "an earlier start had the same ID"),
+        ("", harness::READY_LINE),
+        ("m0@3", "forcing restart member"),
     ] {
         member.kill();
         member.remove_flags("--force-new-cluster-on");
