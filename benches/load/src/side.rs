@@ -67,7 +67,12 @@ impl Side {
         let server = Server::at(path);
         let (major, minor, patch) = server.version;
         let file = server.path.file_name().unwrap_or_default().to_string_lossy();
-        let name = name.map_or_else(|| format!("{file} {major}.{minor}.{patch}"), str::to_owned);
+        let name = match name {
+            Some(name) => name.to_owned(),
+            // etcdd reports the version of the etcd that it replaces, which is not its own.
+            None if file == "etcdd" => file.into_owned(),
+            None => format!("{file} {major}.{minor}.{patch}"),
+        };
         Ok(Self { name, server, flags: Vec::new(), authenticated: false })
     }
 
