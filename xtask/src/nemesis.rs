@@ -1,5 +1,5 @@
 //! `cargo xtask nemesis`: runs real members and etcd's own clients under random faults.
-//! `benches/nemesis` has the rig.
+//! `crates/testing/nemesis` has the rig.
 
 use std::process::Command;
 

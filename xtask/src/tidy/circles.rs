@@ -37,7 +37,7 @@ const RECORDED: &[(&str, usize)] = &[
     ("crates/server/api", 2),
     ("crates/server/datadir", 9),
     ("crates/server/metrics", 2),
-    ("crates/sim", 19),
+    ("crates/testing/sim", 19),
     ("crates/storage/home", 2),
     ("crates/transport/links", 4),
 ];

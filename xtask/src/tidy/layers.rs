@@ -24,8 +24,8 @@ const fn layer(
 }
 
 const UNITS: &str = "crates/core/units";
-const HARNESS: &str = "crates/harness";
-const POWERCUT: &str = "crates/powercut";
+const HARNESS: &str = "crates/testing/harness";
+const POWERCUT: &str = "crates/testing/powercut";
 /// The tests of every crate may use these.
 const FOR_ALL_TESTS: [&str; 2] = [HARNESS, POWERCUT];
 
@@ -340,7 +340,7 @@ const LAYERS: &[Layer] = &[
         &["crates/consensus/journal", "crates/consensus/raft"],
     ),
     layer(
-        "crates/sim",
+        "crates/testing/sim",
         &[
             UNITS,
             "crates/backend/contract",
@@ -676,7 +676,7 @@ const LAYERS: &[Layer] = &[
             "crates/server/member",
             "crates/server/proxy",
         ],
-        &["crates/sim", "integration"],
+        &["crates/testing/sim", "integration"],
     ),
     layer(
         "bins/etcdctl",
@@ -731,14 +731,14 @@ const LAYERS: &[Layer] = &[
         &[HARNESS, "crates/etcd/proto"],
         &["crates/client/objects", "crates/etcd/tls"],
     ),
-    layer("benches/nemesis", &[HARNESS, POWERCUT, "crates/etcd/tls", "integration"], &[]),
+    layer("crates/testing/nemesis", &[HARNESS, POWERCUT, "crates/etcd/tls", "integration"], &[]),
     // Its floor serves connections in the same way as a member.
     layer(
         "benches/load",
         &[
             HARNESS,
             POWERCUT,
-            "benches/nemesis",
+            "crates/testing/nemesis",
             "crates/client/client",
             "crates/etcd/proto",
             "crates/etcd/tls",

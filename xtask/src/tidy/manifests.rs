@@ -10,7 +10,7 @@ use super::{
 
 const SECTIONS: [&str; 3] = ["build-dependencies", "dependencies", "dev-dependencies"];
 /// The only manifests that may turn on the feature `planted`, which adds bugs on purpose.
-const PLANT_BUGS: [&str; 2] = ["crates/server/api/Cargo.toml", "crates/sim/Cargo.toml"];
+const PLANT_BUGS: [&str; 2] = ["crates/server/api/Cargo.toml", "crates/testing/sim/Cargo.toml"];
 /// Keys that each package inherits from the workspace.
 const INHERITED: [&str; 5] = ["edition", "license", "publish", "rust-version", "version"];
 

@@ -72,7 +72,7 @@ pub(crate) fn version() -> Option<String> {
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     let commit = git(&["rev-parse", "--short", "HEAD"])?;
-    let changed = git(&["status", "--porcelain", "--", "../../crates"])?;
+    let changed = git(&["status", "--porcelain", "--", "../../../crates"])?;
     let changed = !changed.is_empty();
     Some(if changed { format!("{commit}+") } else { commit })
 }
