@@ -9,7 +9,7 @@ mod floor;
 pub(crate) mod loads;
 mod profile;
 mod rows;
-mod turn;
+mod server_run;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub use floor::Floor;
 use floor::FloorCluster;
 use loads::{KEYS, LoadRunner, Measurement, rest};
 use rows::{Row, Store};
-use turn::{Programs, Turn};
+use server_run::{Programs, ServerRun};
 
 /// Compares servers with the goals for speed, with an ordinary gRPC client.
 ///
@@ -90,7 +90,7 @@ impl Targets {
         for rows in rows.chunk_by(|one, next| one.store() == next.store()) {
             runner.turns(&Row::list(rows), &programs, self.rounds, |runner, programs| {
                 let Some(programs) = programs else { return self.measure_floor(rows, runner) };
-                let mut turn = Turn::start(programs, rows, self.measurement())?;
+                let mut turn = ServerRun::start(programs, rows, self.measurement())?;
                 for &row in rows {
                     runner.add(row.title(), &turn.measure(row)?);
                 }

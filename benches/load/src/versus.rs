@@ -192,7 +192,7 @@ pub(crate) fn compare(sides: &[Side], plan: &Plan, folder: Option<PathBuf>) -> R
                     let prefix = setting.prefix(places.get(position));
                     member.run_by(&prefix.iter().map(String::as_str).collect::<Vec<_>>());
                 });
-                Turn { plan, members, runner, cluster, with_few: Vec::new() }.take(side, trials)
+                StageRun { plan, members, runner, cluster, with_few: Vec::new() }.take(side, trials)
             });
         }
     }
@@ -202,16 +202,16 @@ pub(crate) fn compare(sides: &[Side], plan: &Plan, folder: Option<PathBuf>) -> R
 }
 
 /// One stage of one server, with a new cluster.
-struct Turn<'a> {
+struct StageRun<'a> {
     plan: &'a Plan,
     members: usize,
     runner: &'a mut Runner,
     cluster: Cluster,
-    /// The first values that [`Turn::note_growth`] has received, with few keys.
+    /// The first values that [`StageRun::note_growth`] has received, with few keys.
     with_few: Vec<(&'static str, f64)>,
 }
 
-impl Turn<'_> {
+impl StageRun<'_> {
     /// Runs trials that have the same stage.
     fn take(mut self, side: &Side, trials: &[Trial]) -> Result<(), Broken> {
         if side.authenticated {

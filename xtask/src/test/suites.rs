@@ -40,7 +40,7 @@ const ECOSYSTEM: &[&str] = &[
     "^networks::",
     "patroni::",
     "prometheus::",
-    "turns::",
+    "lock_contention::",
     "::go_",
     "::java_",
     "::python_",

@@ -18,7 +18,7 @@ const CHECKED: [&str; 3] = ["crates/core/", "crates/machine/", "crates/server/"]
 /// The files that may ask, with their reasons. `state` stores the answer, and does not ask.
 const ASKING: &[(&str, &str)] = &[
     ("crates/core/lifecycle/src/facts.rs", "gives the life cycle its events"),
-    ("crates/core/lifecycle/src/survey.rs", "reads the answers of peers"),
+    ("crates/core/lifecycle/src/peer_versions.rs", "reads the answers of peers"),
     ("crates/core/node/src/policy.rs", "chooses the node's policy"),
     ("crates/core/upkeep/src/migration.rs", "opens and closes clusters"),
     ("crates/core/upkeep/src/policy.rs", "chooses the upkeep's policy"),

@@ -51,7 +51,7 @@ enum Payload {
     /// A message with its prefix, followed by the status OK.
     Message(Data),
     /// The same for a message whose rest is still being read.
-    Begun(Box<Begun>),
+    PartialResponse(Box<PartialResponse>),
     /// The status OK is still to be sent.
     WentWell,
     Done,
@@ -64,7 +64,7 @@ enum Payload {
 }
 
 /// The beginning of a message, its rest, and the call that ends with the rest.
-struct Begun {
+struct PartialResponse {
     first: Data,
     rest: Box<RestOfRange>,
     call: Option<Call<Arc<Monitor>>>,
@@ -89,7 +89,7 @@ impl Body {
     pub(crate) fn counted(mut self, connection: &Arc<Connection>, kind: PayloadKind) -> Self {
         let data = match &mut self.0 {
             Payload::Message(data) => data,
-            Payload::Begun(begun) => &mut begun.first,
+            Payload::PartialResponse(begun) => &mut begun.first,
             _ => return self,
         };
         data.count(Unsent::new(connection, kind, data.remaining()));
@@ -118,9 +118,9 @@ impl Body {
     pub(crate) fn monitored(self, call: Call<Arc<Monitor>>) -> Self {
         match self.0 {
             Payload::Other(body) => Self(Payload::Stream(body, call)),
-            Payload::Begun(mut begun) => {
+            Payload::PartialResponse(mut begun) => {
                 begun.call = Some(call);
-                Self(Payload::Begun(begun))
+                Self(Payload::PartialResponse(begun))
             }
             content => Self(content),
         }
@@ -131,7 +131,9 @@ impl Body {
     pub fn message_bytes(&self) -> usize {
         match &self.0 {
             Payload::Message(message) => message.remaining() - PREFIX_BYTES,
-            Payload::Begun(begun) => begun.first.remaining() + begun.rest.bytes - PREFIX_BYTES,
+            Payload::PartialResponse(begun) => {
+                begun.first.remaining() + begun.rest.bytes - PREFIX_BYTES
+            }
             _ => 0,
         }
     }
@@ -160,8 +162,8 @@ impl HttpBody for Body {
         if let Payload::Wrapped(body) = content {
             return body.as_mut().poll_frame(context);
         }
-        if let Payload::Begun(begun) = content {
-            let Begun { first, rest, call } = &mut **begun;
+        if let Payload::PartialResponse(begun) = content {
+            let PartialResponse { first, rest, call } = &mut **begun;
             if first.has_remaining() {
                 return Poll::Ready(Some(Ok(Frame::data(first.take_front(SLICE_BYTES)))));
             }
@@ -206,9 +208,10 @@ impl HttpBody for Body {
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Payload::Message(_) | Payload::Begun(..) | Payload::WentWell | Payload::Wrapped(_) => {
-                false
-            }
+            Payload::Message(_)
+            | Payload::PartialResponse(..)
+            | Payload::WentWell
+            | Payload::Wrapped(_) => false,
             Payload::Done => true,
             Payload::Other(body) | Payload::Stream(body, _) => body.is_end_stream(),
         }
@@ -352,7 +355,7 @@ pub(crate) fn spliced_range(answer: SplicedRange) -> Result<Response<Body>, Stat
     let Some(rest) = rest else { return range(first) };
     let buffer = prefixed(first.encoded_len() + rest.bytes, HEADER_BYTES)?;
     let first = first.into_pieces(buffer).into();
-    Ok(sent(Payload::Begun(Box::new(Begun { first, rest, call: None }))))
+    Ok(sent(Payload::PartialResponse(Box::new(PartialResponse { first, rest, call: None }))))
 }
 
 /// A buffer that begins with the prefix of a message of this length, and has `room` for more bytes.

@@ -49,7 +49,7 @@ const HEADER_BYTES_MAX: u32 = 16 << 20;
 /// The members in the order of their endpoints. Each has one connection, or runs in this process.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    turns: Mutex<Turns>,
+    round_robin: Mutex<RoundRobin>,
     /// The caller that the client's own calls begin with. They share its connection.
     anonymous: Caller,
     /// The rule for its certificate. Pools that are made from this one keep it.
@@ -64,7 +64,7 @@ pub(crate) enum CommonName {
 }
 
 #[derive(Debug)]
-struct Turns {
+struct RoundRobin {
     links: Vec<Arc<Link>>,
     next: usize,
     /// Until when to avoid each member, if it has failed.
@@ -140,17 +140,17 @@ impl Pool {
     }
 
     fn of(links: Vec<Arc<Link>>, common_name: CommonName) -> Self {
-        let turns = Turns { next: 0, avoided_until: vec![None; links.len()], links };
-        Self { turns: Mutex::new(turns), anonymous: Caller::default(), common_name }
+        let round_robin = RoundRobin { next: 0, avoided_until: vec![None; links.len()], links };
+        Self { round_robin: Mutex::new(round_robin), anonymous: Caller::default(), common_name }
     }
 
     /// Takes the members of another pool instead of its own.
     pub(crate) fn replace(&self, other: Self) {
-        *self.turns.lock() = other.turns.into_inner();
+        *self.round_robin.lock() = other.round_robin.into_inner();
     }
 
     pub(crate) fn members(&self) -> usize {
-        self.turns.lock().links.len()
+        self.round_robin.lock().links.len()
     }
 
     /// A caller without a token, a timeout and requirements.
@@ -162,19 +162,19 @@ impl Pool {
     /// whose last failure is the oldest. Chooses a silent member only if all are silent.
     pub(crate) fn pick(&self) -> Arc<Link> {
         let now = Instant::now();
-        let mut turns = self.turns.lock();
-        let members = turns.links.len();
-        let first = turns.next;
+        let mut round_robin = self.round_robin.lock();
+        let members = round_robin.links.len();
+        let first = round_robin.next;
         let in_turn = (first..first + members).map(|position| position % members);
         // `None` is less than every time, so members that are not avoided come first.
         let avoided = |member: &usize| {
-            let until = turns.avoided_until[*member].filter(|until| *until > now);
-            (turns.links[*member].is_silent(), until)
+            let until = round_robin.avoided_until[*member].filter(|until| *until > now);
+            (round_robin.links[*member].is_silent(), until)
         };
         // `min_by_key` returns the first of several equal members, so they take turns.
         let member = in_turn.min_by_key(avoided).expect("a pool has at least one member");
-        turns.next = (member + 1) % members;
-        Arc::clone(&turns.links[member])
+        round_robin.next = (member + 1) % members;
+        Arc::clone(&round_robin.links[member])
     }
 
     /// The output of `future`, or `None` if the member becomes silent first and another one is not.
@@ -211,7 +211,7 @@ impl Pool {
     }
 
     fn has_answering_member(&self) -> bool {
-        self.turns.lock().links.iter().any(|link| !link.is_silent())
+        self.round_robin.lock().links.iter().any(|link| !link.is_silent())
     }
 
     /// Records that a member has answered.
@@ -226,7 +226,7 @@ impl Pool {
 
     fn avoid(&self, member: usize, until: Option<Instant>) {
         // A call can end after the members were replaced by fewer ones.
-        if let Some(avoided) = self.turns.lock().avoided_until.get_mut(member) {
+        if let Some(avoided) = self.round_robin.lock().avoided_until.get_mut(member) {
             *avoided = until;
         }
     }

@@ -13,4 +13,4 @@ pub use self::check::Check;
 pub use self::error::{CheckError, MemoryError};
 pub use self::load::{Amount, Load, LoadSize, RunningLoad};
 pub use self::memory::{MEMORY_METRIC, resident_bytes};
-pub use self::results::{FailedPuts, Results, Verdict};
+pub use self::results::{FailedPuts, PerfResult, Results};

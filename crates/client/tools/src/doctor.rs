@@ -15,19 +15,19 @@ mod access;
 mod evidence;
 mod examine;
 mod keyspace;
+mod member_states;
 mod metrics;
 mod options;
 mod report;
 mod rules;
 mod schedule;
-mod survey;
 
 pub use self::access::{Access, in_words};
 pub use self::examine::examine;
+pub use self::member_states::{
+    Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Quorum, Survey, survey,
+};
 pub use self::metrics::{Counters, Histogram};
 pub use self::options::{Backups, DoctorOptions, ThresholdError, Thresholds};
 pub use self::report::{Check, Finding, Report, Severity, Unchecked};
 pub use self::schedule::BackupSchedule;
-pub use self::survey::{
-    Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Quorum, Survey, survey,
-};

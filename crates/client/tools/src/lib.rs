@@ -33,6 +33,8 @@ pub mod checks;
 pub mod doctor;
 #[cfg(feature = "inspect")]
 pub mod inspect;
+#[cfg(any(feature = "doctor", feature = "migrate"))]
+mod member_queries;
 #[cfg(feature = "migrate")]
 pub mod migrate;
 #[cfg(feature = "mirror")]
@@ -43,5 +45,3 @@ mod page;
 pub mod probe;
 #[cfg(any(feature = "doctor", feature = "migrate"))]
 mod shell;
-#[cfg(any(feature = "doctor", feature = "migrate"))]
-mod survey;

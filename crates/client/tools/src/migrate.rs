@@ -9,13 +9,13 @@
 mod examine;
 mod findings;
 mod hashes;
+mod inventory;
 mod progress;
 mod state;
-mod survey;
 mod transitions;
 
 pub use self::examine::check;
 pub use self::findings::{Finding, Severity};
+pub use self::inventory::{MigrateError, MigrateOptions, Program};
 pub use self::progress::{ClusterState, MemberProgress, Progress, status};
-pub use self::survey::{MigrateError, MigrateOptions, Program};
 pub use self::transitions::{finish, reopen};

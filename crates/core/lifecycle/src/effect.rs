@@ -10,10 +10,10 @@ use raftlog::Identity;
 use state::{Member, Version};
 use units::{ClusterId, Index, NodeId};
 
-use crate::canvass::{Canvass, Holding};
+use crate::discovery::{DataDirState, DiscoveryRound};
 use crate::facts::{Directory, LogSummary, MemberView, Membership, Origin, RepairNote};
+use crate::peer_versions::{Others, ProbedPeer};
 use crate::stop::StopReason;
-use crate::survey::{Others, Surveyed};
 
 /// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
 /// [`Event::Failed`] can follow each of them.
@@ -31,7 +31,7 @@ pub enum Effect {
     /// members, [`Event::OthersListed`] follows before anything is changed.
     BeginConversion,
     /// Show this to the members that probe this one, until the conversion has ended.
-    Announce(Notice),
+    Announce(ConversionStatus),
     /// Complete the conversion.
     Convert(Others),
 
@@ -63,8 +63,9 @@ pub enum Effect {
 
     /// Read the IDs in the log, and close it again: [`Event::Identified`].
     Identify,
-    /// Show to other machines what this one holds, and ask them the same: [`Event::Canvassed`].
-    Canvass(Holding),
+    /// Show to other machines what this one holds, and ask them the same:
+    /// [`Event::RoundFinished`].
+    FindCluster(DataDirState),
     /// Ask the member at this address to add this one as a learner. [`Event::Declined`] can follow.
     Enlist(String),
     /// Look into the target of backups: [`Event::BackupsListed`], or [`Event::Declined`].
@@ -94,7 +95,7 @@ pub enum Effect {
         peers: Vec<Member>,
         /// Whether it was a member before.
         is_restarted: bool,
-        /// Whether it must ignore its peers until its [oversight](crate::oversight) trusts them.
+        /// Whether it must ignore its peers until [`crate::bootstrap_check`] trusts them.
         distrusts: bool,
     },
     /// Write the file that keeps etcd from starting on the directory.
@@ -131,7 +132,7 @@ pub enum Event {
     /// What the data directory contains.
     Inspected(Directory),
     /// What the members have answered.
-    Probed(Vec<Surveyed>),
+    Probed(Vec<ProbedPeer>),
     /// The other members in etcd's directory.
     OthersListed(Vec<Member>),
     /// What the log contains.
@@ -154,7 +155,7 @@ pub enum Event {
     /// The IDs in the log.
     Identified(Identity),
     /// What the other machines have answered.
-    Canvassed(Canvass),
+    RoundFinished(DiscoveryRound),
     /// The effect has had no result, and can be tried again. The text says what is missing.
     Declined(String),
     /// Whether there is a backup. Without a target, there is none.
@@ -200,7 +201,7 @@ pub enum Cause {
 
 /// What a member on etcd's directory shows to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum ConversionStatus {
     /// The others must not count it.
     Starting,
     /// It has left etcd, and waits for a majority.

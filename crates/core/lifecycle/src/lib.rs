@@ -9,10 +9,10 @@
 //! | module | decides | owner |
 //! |---|---|---|
 //! | [`start`] | how a member starts, and what it notes when it ends | `member` |
-//! | [`oversight`] | whether its peers show that it has started in a wrong way | `member` |
+//! | [`bootstrap_check`] | whether its peers show that it has started in a wrong way | `member` |
 //! | [`registration`] | with a journal: which members are listed | `host` |
 //! | [`checkpoints`] | with a journal: when checkpoints are stored, and entries trimmed | `host` |
-//! | [`canvass`] | with the autopilot: whether a member founds, joins or waits | [`start`] |
+//! | [`discovery`] | with the autopilot: whether a member founds, joins or waits | [`start`] |
 //! | [`changes`] | whether a change of members is safe | `host` |
 //! | [`Stalls`] | whether a leader must ask a quorum before it renews a lease | `host` |
 //! | [`Condition`] | whether the member can serve a call, a stream or a health page | `api` |
@@ -40,25 +40,25 @@
 
 extern crate alloc;
 
-pub mod canvass;
+pub mod bootstrap_check;
 pub mod changes;
 pub mod checkpoints;
 mod compat;
 mod condition;
+pub mod discovery;
 mod effect;
 mod facts;
 mod fitness;
-pub mod oversight;
+pub mod peer_versions;
 pub mod registration;
 mod stalls;
 pub mod start;
 mod stop;
-pub mod survey;
 mod wait;
 
 pub use compat::Ending;
 pub use condition::{Condition, Need, Obstacle};
-pub use effect::{Aside, Cause, Effect, Event, Next, Notice, StartRefusal};
+pub use effect::{Aside, Cause, ConversionStatus, Effect, Event, Next, StartRefusal};
 pub use facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };

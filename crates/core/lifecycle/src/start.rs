@@ -22,7 +22,7 @@
 //!
 //! Parts refuse a directory that other parts have written, and a journal's member refuses that of
 //! etcd. The functions below follow the rows of the table. With `--autopilot`, the table in
-//! [`canvass`](crate::canvass) replaces `new` and `existing`, and precedes each repair.
+//! [`discovery`](crate::discovery) replaces `new` and `existing`, and precedes each repair.
 
 mod autopilot;
 
@@ -39,17 +39,17 @@ use state::{Member, Version};
 use tracing::{error, info, warn};
 use units::{ClusterId, Index, NodeId, planted};
 
-use crate::canvass::Holding;
-use crate::effect::{Aside, Cause, Effect, Event, Next, Notice, StartRefusal};
+use crate::discovery::DataDirState;
+use crate::effect::{Aside, Cause, ConversionStatus, Effect, Event, Next, StartRefusal};
 use crate::facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };
+use crate::peer_versions::{self, Others, ProbedPeer};
 use crate::stop::StopReason;
-use crate::survey::{self, Others, Surveyed};
 use crate::wait::Wait;
 
 /// The pause between two rounds of probes. It adds less to a move than an election takes.
-const SURVEY_PAUSE: Duration = Duration::from_millis(250);
+const PROBE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The pause between two calls to the journal. It adds less to a database's start than an election
 /// takes.
@@ -92,11 +92,11 @@ pub struct Lifecycle {
 enum Stage {
     None,
     /// The last probes, and what was logged about them.
-    Converting(Vec<Surveyed>, String),
+    Converting(Vec<ProbedPeer>, String),
     Founding(Origin),
     Joining(Origin),
     /// What the directory holds, and the founders once all of them are empty.
-    Canvassing(Holding, Vec<Member>),
+    Discovering(DataDirState, Vec<Member>),
     Finding(JournalSearch),
     /// Whether the cluster was open when the member began to run.
     Running(bool),
@@ -157,10 +157,12 @@ impl Lifecycle {
             Event::Probed(others) => self.probed(others),
             Event::Opened(log) => Ok(self.opened(log)),
             Event::EngineOpened(Index(0)) => Ok(self.first_start()),
-            Event::EngineOpened(_) if self.flags.autopilot => Ok(self.canvass(Holding::Engine)),
-            Event::Identified(identity) => Ok(self.canvass(Holding::Log(identity))),
-            Event::Canvassed(canvass) => self.canvassed(&canvass),
-            Event::Declined(missing) => Ok(self.canvass_later(missing)),
+            Event::EngineOpened(_) if self.flags.autopilot => {
+                Ok(self.discover(DataDirState::Engine))
+            }
+            Event::Identified(identity) => Ok(self.discover(DataDirState::Log(identity))),
+            Event::RoundFinished(round) => self.discovered(&round),
+            Event::Declined(missing) => Ok(self.discover_later(missing)),
             Event::BackupsListed(has_any) => Ok(self.found_unless(has_any)),
             Event::Drawn(origin) => {
                 self.flags.joins = false;
@@ -251,14 +253,14 @@ impl Lifecycle {
         }
     }
 
-    fn probed(&mut self, others: Vec<Surveyed>) -> Decision {
+    fn probed(&mut self, others: Vec<ProbedPeer>) -> Decision {
         let decided = match mem::replace(&mut self.stage, Stage::None) {
             Stage::Converting(earlier, logged) => self.convert(others, &earlier, logged),
             Stage::Founding(origin) => {
-                survey::founding(&others).map(|open| self.enter(&origin, open))
+                peer_versions::founding(&others).map(|open| self.enter(&origin, open))
             }
             Stage::Joining(origin) => {
-                survey::joining(&others).map(|open| self.enter(&origin, open))
+                peer_versions::joining(&others).map(|open| self.enter(&origin, open))
             }
             Stage::CheckingReleases(known) => self.check_releases(&others, known),
             stage => unreachable!("no member is probed in {stage:?}"),
@@ -270,33 +272,33 @@ impl Lifecycle {
     /// undone.
     fn convert(
         &mut self,
-        mut others: Vec<Surveyed>,
-        earlier: &[Surveyed],
+        mut others: Vec<ProbedPeer>,
+        earlier: &[ProbedPeer],
         logged: String,
     ) -> Result<Vec<Effect>, String> {
-        survey::remember_opening(&mut others, earlier);
-        if let Some(decided) = survey::converting(&others, self.flags)? {
+        peer_versions::remember_opening(&mut others, earlier);
+        if let Some(decided) = peer_versions::converting(&others, self.flags)? {
             for other in &others {
                 info!("result" = %other, "probed a member before the conversion");
             }
-            let notice = match decided {
+            let status = match decided {
                 // Members that leave etcd meanwhile must not convert for a closed cluster.
-                Others::Running { .. } => Notice::Opening,
+                Others::Running { .. } => ConversionStatus::Opening,
                 // Members that wait can then convert at the same time as this one.
                 Others::Stopped if self.flags.speaks_etcd && !self.flags.force_new => {
-                    Notice::Closing
+                    ConversionStatus::Closing
                 }
-                Others::Stopped => Notice::Starting,
+                Others::Stopped => ConversionStatus::Starting,
             };
-            return Ok(vec![Effect::Announce(notice), Effect::Convert(decided)]);
+            return Ok(vec![Effect::Announce(status), Effect::Convert(decided)]);
         }
         // A member that has missed an opening must not close the cluster together with this one.
-        let (notice, wait) = if others.iter().any(Surveyed::is_opening) {
-            (Notice::Starting, Wait::ConvertingPeer)
+        let (status, wait) = if others.iter().any(ProbedPeer::is_opening) {
+            (ConversionStatus::Starting, Wait::ConvertingPeer)
         } else {
-            (Notice::Waiting, Wait::MajorityWithoutEtcd)
+            (ConversionStatus::Waiting, Wait::MajorityWithoutEtcd)
         };
-        let found = survey::list(&others);
+        let found = peer_versions::list(&others);
         if found != logged {
             warn!(
                 "members" = found,
@@ -306,11 +308,7 @@ impl Lifecycle {
         }
         let members = others.iter().map(|other| other.member.clone()).collect();
         (self.stage, self.wait) = (Stage::Converting(others, found), Some(wait));
-        Ok(vec![
-            Effect::Announce(notice),
-            Effect::Pause(SURVEY_PAUSE),
-            Effect::Probe(members, None),
-        ])
+        Ok(vec![Effect::Announce(status), Effect::Pause(PROBE_PAUSE), Effect::Probe(members, None)])
     }
 
     /// An unused log belongs to a member that has joined and received nothing yet, or to a founder
@@ -495,14 +493,14 @@ impl Lifecycle {
     /// Checks that the peers check permissions as this member does.
     fn check_releases(
         &self,
-        others: &[Surveyed],
+        others: &[ProbedPeer],
         known: Option<(NodeId, [u16; 3])>,
     ) -> Result<Vec<Effect>, String> {
         let outdated =
-            |other: &Surveyed| Some((NodeId(other.member.id), other.outdated_release()?));
+            |other: &ProbedPeer| Some((NodeId(other.member.id), other.outdated_release()?));
         if let Some((id, release)) = others.iter().find_map(outdated).or(known) {
             if !self.flags.allows_outdated_etcd {
-                return Err(survey::outdated_etcd(id, release));
+                return Err(peer_versions::outdated_etcd(id, release));
             }
             warn!("remote-peer-id" = %id, "serving beside an outdated etcd; the data can differ");
         }

@@ -7,7 +7,7 @@ use backend::{Direction, Fault, Projection, Step};
 use bytes::Bytes;
 use units::{LeaseId, Revision};
 
-use crate::fences::Turn;
+use crate::fences::HeadChange;
 use crate::group::Group;
 use crate::record::{KeyValue, Record};
 use crate::revision::RevisionKey;
@@ -111,15 +111,15 @@ impl Group {
         if let Some(head) = &head {
             self.supersede(key, head);
         }
-        let turn = match (head.map(|head| head.lives()), tombstone) {
-            (None, false) => Some(Turn::Born),
-            (None, true) => Some(Turn::FoundDead),
-            (Some(false), false) => Some(Turn::Revived),
-            (Some(true), true) => Some(Turn::Died),
+        let head_change = match (head.map(|head| head.lives()), tombstone) {
+            (None, false) => Some(HeadChange::Born),
+            (None, true) => Some(HeadChange::FoundDead),
+            (Some(false), false) => Some(HeadChange::Revived),
+            (Some(true), true) => Some(HeadChange::Died),
             (Some(false), true) | (Some(true), false) => None,
         };
-        if let Some(turn) = turn {
-            self.store.fences.turn(&self.overlay, key, turn)?;
+        if let Some(head_change) = head_change {
+            self.store.fences.record(&self.overlay, key, head_change)?;
         }
         let former_lease = head.and_then(|head| head.life).map_or(LeaseId::NONE, |life| life.lease);
         Ok(Some(Inserted { former_lease, version: (REVISIONS, place, version) }))

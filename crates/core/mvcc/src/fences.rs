@@ -57,7 +57,7 @@ impl Fence {
 
 /// A change of a key's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum HeadChange {
     /// A key without a head is created.
     Born,
     /// The tombstone of a deleted key is removed, and its head with it.
@@ -156,20 +156,25 @@ impl Fences {
 
     /// Updates the counters after a change of a key's head, which `heads` already contains. Splits
     /// a block that has become too large, and merges one that has become too small.
-    pub(crate) fn turn(&mut self, heads: &Overlay, key: &[u8], turn: Turn) -> Result<(), Fault> {
+    pub(crate) fn record(
+        &mut self,
+        heads: &Overlay,
+        key: &[u8],
+        head_change: HeadChange,
+    ) -> Result<(), Fault> {
         let at = self.find(key);
         let others = self.keys - self.chunks[at.0].living;
         let chunk = self.chunk_mut(at.0);
         let fence = &mut chunk.fences[at.1];
-        match turn {
-            Turn::Born => (fence.living, chunk.living) = (fence.living + 1, chunk.living + 1),
-            Turn::Buried => fence.dead -= 1,
-            Turn::Died => {
+        match head_change {
+            HeadChange::Born => (fence.living, chunk.living) = (fence.living + 1, chunk.living + 1),
+            HeadChange::Buried => fence.dead -= 1,
+            HeadChange::Died => {
                 (fence.living, chunk.living) = (fence.living - 1, chunk.living - 1);
                 fence.dead += 1;
             }
-            Turn::FoundDead => fence.dead += 1,
-            Turn::Revived => {
+            HeadChange::FoundDead => fence.dead += 1,
+            HeadChange::Revived => {
                 (fence.living, chunk.living) = (fence.living + 1, chunk.living + 1);
                 fence.dead -= 1;
             }
@@ -180,7 +185,7 @@ impl Fences {
             return self.split(heads, at);
         }
         // Only a burial makes a block smaller, because a deleted key keeps its head until then.
-        if count < BLOCK_HEADS_MIN && turn == Turn::Buried {
+        if count < BLOCK_HEADS_MIN && head_change == HeadChange::Buried {
             self.merge(at);
         }
         Ok(())

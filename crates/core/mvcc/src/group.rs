@@ -12,7 +12,7 @@ use crate::arena::Arena;
 use crate::change::{
     Changes, Event, EventKind, LargeRevision, Previous, encode_delete, encode_put, key_of,
 };
-use crate::fences::Turn;
+use crate::fences::HeadChange;
 use crate::heads::Heads;
 use crate::interval::Interval;
 use crate::overlay::Overlay;
@@ -224,8 +224,8 @@ impl Group {
         }
         if former.is_none() {
             // The head must be written before, because a split of the block counts its heads.
-            let turn = if head.is_some() { Turn::Revived } else { Turn::Born };
-            self.store.fences.turn(&self.overlay, key, turn)?;
+            let head_change = if head.is_some() { HeadChange::Revived } else { HeadChange::Born };
+            self.store.fences.record(&self.overlay, key, head_change)?;
             self.store.lately.push(at.main, true, key);
         }
         let (key, previous) = (key_of(&encoded, &record), self.previous(key, head.as_ref())?);
@@ -377,7 +377,7 @@ impl Group {
         self.write_head(key, Head { at, life: None, bytes: 0 }, written);
         self.supersede(key, head);
         if !planted!(FenceForgetsDelete) {
-            self.store.fences.turn(&self.overlay, key, Turn::Died)?;
+            self.store.fences.record(&self.overlay, key, HeadChange::Died)?;
         }
         self.store.lately.push(at.main, false, key);
         let gone = KeyValue { modified: at.main, ..record };
@@ -434,7 +434,7 @@ impl Group {
     pub(crate) fn bury(&mut self, key: &Bytes) -> Result<(), Fault> {
         self.heads.forget(key);
         self.overlay.delete_folded(HEADS, key);
-        self.store.fences.turn(&self.overlay, key, Turn::Buried)
+        self.store.fences.record(&self.overlay, key, HeadChange::Buried)
     }
 
     /// Notes in `history` that the version in `head` is superseded.

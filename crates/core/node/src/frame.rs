@@ -196,7 +196,7 @@ pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<Decoded, Fr
         return Err(FrameError::UnknownVersion { version: frame.first().copied() });
     }
     let frame = frame.slice(1..);
-    survey(&frame)?;
+    check_before_decoding(&frame)?;
     let wire = raftpb::Message::decode(frame).map_err(|_| FrameError::Malformed)?;
     let binding = has_binding.then(|| binding_from_wire(&wire)).transpose()?;
     let intake = if wire.reject() { Intake::Closed } else { Intake::Open };
@@ -278,7 +278,7 @@ fn binding_from_wire(wire: &raftpb::Message) -> Result<Binding, FrameError> {
 
 /// Checks the fields before they are decoded, because nested messages can take far more memory than
 /// their encoding.
-fn survey(frame: &Bytes) -> Result<(), FrameError> {
+fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
     let [KIND_KEY, (..=KIND_MAX), rest @ ..] = &**frame else {
         return nonsense("a message that does not begin with its kind");
     };

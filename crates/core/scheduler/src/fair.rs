@@ -36,7 +36,7 @@ impl Flow {
 /// A request that has left the queue. It counts as running until it is
 /// [finished](FairQueue::finish).
 #[derive(Clone, Copy, Debug)]
-pub struct Begun {
+pub struct RunningRequest {
     flow: Flow,
     estimate: u64,
 }
@@ -82,14 +82,14 @@ impl<T> FairQueue<T> {
     }
 
     /// Begins the next request.
-    pub fn pop(&mut self) -> Option<(Begun, T)> {
+    pub fn pop(&mut self) -> Option<(RunningRequest, T)> {
         let &(_, client) = self.clients.ready.first()?;
         self.begin(client)
     }
 
     /// Begins the next request among the clients that have none running. Only the clients whose
     /// turns come first are considered.
-    pub fn pop_of_idle_client(&mut self) -> Option<(Begun, T)> {
+    pub fn pop_of_idle_client(&mut self) -> Option<(RunningRequest, T)> {
         let Accounts { ready, by_key, .. } = &self.clients;
         let mut first = ready.iter().take(SEARCHED_MAX);
         let &(_, client) = first.find(|(_, client)| by_key[client].running == 0)?;
@@ -97,21 +97,21 @@ impl<T> FairQueue<T> {
     }
 
     /// Ends a request, and charges its real cost. Call this once for each request that has begun.
-    pub fn finish(&mut self, begun: Begun, cost: u64) {
-        let Begun { flow, estimate } = begun;
+    pub fn finish(&mut self, begun: RunningRequest, cost: u64) {
+        let RunningRequest { flow, estimate } = begun;
         if let Some(connections) = self.clients.finish(flow.client, estimate, cost) {
             connections.finish(flow.connection, estimate, cost);
         }
     }
 
-    fn begin(&mut self, client: u64) -> Option<(Begun, T)> {
+    fn begin(&mut self, client: u64) -> Option<(RunningRequest, T)> {
         let connections = &mut self.clients.by_key.get_mut(&client)?.content;
         let &(_, connection) = connections.ready.first()?;
         let (estimate, request) = connections.by_key.get_mut(&connection)?.content.pop_front()?;
         connections.begin(connection, estimate);
         self.clients.begin(client, estimate);
         self.len -= 1;
-        Some((Begun { flow: Flow { client, connection }, estimate }, request))
+        Some((RunningRequest { flow: Flow { client, connection }, estimate }, request))
     }
 }
 

@@ -1,13 +1,13 @@
 //! The duties of each member of an open cluster, whether it leads or not.
 //!
-//! No imitation of etcd is complete, so `comparison` looks for differences, and `verdict` decides
+//! No imitation of etcd is complete, so `comparison` looks for differences, and `mismatch` decides
 //! who gives way. `following` keeps the cluster's version at that of etcd. `resignation` passes on
 //! the leadership of a member that is out of service.
 
 mod comparison;
 mod following;
+mod mismatch;
 mod resignation;
-mod verdict;
 
 pub(crate) use comparison::Comparisons;
 pub(crate) use following::Following;

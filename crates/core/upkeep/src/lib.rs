@@ -16,7 +16,7 @@
 //! | `beside` | notices differences from etcd, follows its version, and hands over |
 //! | `migration` | closes a cluster that is open for etcd, and reopens it |
 //! | `promotion` | promotes learners that have caught up |
-//! | `steering` | removes dead and surplus members, and moves the leadership |
+//! | `reconciler` | removes dead and surplus members, and moves the leadership |
 //! | `repair` | replaces a member's data with a copy that a majority confirms |
 //!
 //! Each of them has a method `advance`, which takes one step. It returns `None` if the machine
@@ -46,6 +46,7 @@
 extern crate alloc;
 
 mod beside;
+mod broadcast;
 mod checks;
 mod config;
 mod digest;
@@ -61,10 +62,9 @@ mod migration;
 mod policy;
 mod promotion;
 pub mod question;
+mod reconciler;
 mod repair;
 mod request_error;
-mod steering;
-mod survey;
 mod upgrade;
 mod versions;
 

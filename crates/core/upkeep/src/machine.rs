@@ -23,9 +23,9 @@ use crate::migration::{Migration, standing};
 use crate::policy::Policy;
 use crate::promotion::Promotion;
 use crate::question::{Answer, Question, RepairAction, RepairStep, Roster};
+use crate::reconciler::{Reconciler, candidacy};
 use crate::repair::{KeptStates, OnlineRepair, RepairRequests};
 use crate::request_error::RequestError;
-use crate::steering::{Steering, candidacy};
 use crate::upgrade::Upgrades;
 use crate::versions::{Agreement, Downgrade, Publication};
 
@@ -40,7 +40,7 @@ pub struct Upkeep {
     compaction_checks: CompactionChecks,
     sampling: Sampling,
     promotion: Promotion,
-    steering: Steering,
+    reconciler: Reconciler,
     migration: Migration,
     upgrades: Upgrades,
     comparisons: Comparisons,
@@ -100,7 +100,7 @@ impl Upkeep {
             compaction_checks: CompactionChecks::default(),
             sampling: Sampling::default(),
             promotion: Promotion::default(),
-            steering: Steering::default(),
+            reconciler: Reconciler::default(),
             migration: Migration::default(),
             upgrades: Upgrades::default(),
             comparisons: Comparisons::default(),
@@ -228,11 +228,11 @@ impl Upkeep {
             .or_else(|| self.keyspace_checks.advance(io, facts))
             .or_else(|| self.compaction_checks.advance(io, facts))
             .or_else(|| {
-                self.promotion.advance(io, facts, &mut self.keyspace_checks, &self.steering)
+                self.promotion.advance(io, facts, &mut self.keyspace_checks, &self.reconciler)
             })
             .or_else(|| {
-                (!self.promotion.is_changing() || self.steering.is_waiting())
-                    .then(|| self.steering.advance(io, facts))?
+                (!self.promotion.is_changing() || self.reconciler.is_waiting())
+                    .then(|| self.reconciler.advance(io, facts))?
             })
             .or_else(|| self.migration.advance(io, facts))
             .or_else(|| self.upgrades.advance(io, facts))

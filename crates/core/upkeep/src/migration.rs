@@ -16,13 +16,13 @@ use state::{Level, Members, Published, Refusal, Version};
 use tracing::warn;
 use units::Time;
 
+use crate::broadcast::{Answers, Broadcast};
 use crate::effect::{Effect, QuestionId, Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::Facts;
 use crate::io::Io;
 use crate::question::{Answer, MemberStanding, Obstacles, Question};
 use crate::request_error::RequestError;
-use crate::survey::{Answers, Survey};
 
 /// The pause before members that lag are asked again. It is about one heartbeat, which tells them
 /// the commit index.
@@ -51,7 +51,7 @@ enum Phase {
     /// With the reported state. Unlike that of the facts, it can read the engine.
     ReadingState(TaskId, Option<Arc<Published>>),
     /// With the members, and the obstacles in the state.
-    Surveying(Arc<Members>, Vec<String>, Polling),
+    CheckingMembers(Arc<Members>, Vec<String>, Polling),
     Proposing(TaskId),
     /// The command is applied here, and the other members follow.
     Confirming(Polling),
@@ -68,8 +68,8 @@ enum Step {
 
 /// Asks members for their standing, repeatedly while some of them lag.
 struct Polling {
-    survey: Option<Survey>,
-    /// When the next survey begins.
+    broadcast: Option<Broadcast>,
+    /// When the next probe begins.
     next: Time,
     /// When lagging members are not waited for any longer.
     until: Time,
@@ -120,7 +120,7 @@ impl Request {
                 self.origin = state.open_version();
                 examine(io.now, transition, &state)
             }),
-            Phase::Surveying(members, obstacles, polling) => {
+            Phase::CheckingMembers(members, obstacles, polling) => {
                 // After `finish`, a member can still have to apply the level that the others have.
                 let may_lag = opens && obstacles.is_empty();
                 let lags = |one: &MemberStanding| match opens {
@@ -183,10 +183,10 @@ impl Request {
 
 impl Polling {
     fn new(now: Time) -> Self {
-        Self { survey: None, next: now, until: now + LAG_MAX }
+        Self { broadcast: None, next: now, until: now + LAG_MAX }
     }
 
-    /// Waits for a survey in which no member lags, or for the last one.
+    /// Waits for a probe in which no member lags, or for the last one.
     fn wait(
         &mut self,
         io: &mut Io,
@@ -194,17 +194,17 @@ impl Polling {
         lags: impl Fn(&MemberStanding) -> bool,
     ) -> Option<Answers> {
         loop {
-            if self.survey.is_none() {
+            if self.broadcast.is_none() {
                 io.wait_until(self.next)?;
             }
-            let survey = self.survey.get_or_insert_with(|| {
-                Survey::begin(io, members.current.keys().copied(), Question::Standing(()))
+            let broadcast = self.broadcast.get_or_insert_with(|| {
+                Broadcast::begin(io, members.current.keys().copied(), Question::Standing(()))
             });
-            let answers = survey.wait(io)?;
+            let answers = broadcast.wait(io)?;
             if io.now >= self.until || !standings(&answers).any(|one| lags(&one)) {
                 return Some(answers);
             }
-            (self.survey, self.next) = (None, io.now + ASK_AGAIN_AFTER);
+            (self.broadcast, self.next) = (None, io.now + ASK_AGAIN_AFTER);
         }
     }
 }
@@ -238,7 +238,7 @@ fn examine(
     if state.open_version().is_some() && !obstacles.is_empty() {
         return Ok(Step::End(prevented(obstacles)));
     }
-    Ok(Step::Next(Phase::Surveying(Arc::clone(&state.members), obstacles, Polling::new(now))))
+    Ok(Step::Next(Phase::CheckingMembers(Arc::clone(&state.members), obstacles, Polling::new(now))))
 }
 
 /// Whether the state is the requested one. At the first level, other members can be open although

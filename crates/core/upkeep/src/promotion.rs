@@ -12,6 +12,7 @@ use proto::etcdserverpb::AlarmType;
 use tracing::{info, warn};
 use units::{Index, NodeId, Term, planted};
 
+use crate::broadcast::is_unknown;
 use crate::checks::KeyspaceChecks;
 use crate::effect::{Output, Task, TaskId};
 use crate::error::TaskError;
@@ -19,8 +20,7 @@ use crate::facts::{Facts, Pause};
 use crate::incident::Incident;
 use crate::io::Io;
 use crate::question::{Answer, Question};
-use crate::steering::{ROUND, Steering};
-use crate::survey::is_unknown;
+use crate::reconciler::{ROUND, Reconciler};
 
 /// For how long a member must have been connected to count as healthy, as in etcd.
 pub const HEALTHY_AFTER: Duration = Duration::from_secs(5);
@@ -62,11 +62,11 @@ impl Promotion {
         io: &mut Io,
         facts: &Facts,
         checks: &mut KeyspaceChecks,
-        steering: &Steering,
+        reconciler: &Reconciler,
     ) -> Option<()> {
         let next = match self.phase {
             Phase::Choosing => Ok(match self.candidates.pop() {
-                Some(to) if facts.is_learner(to) && steering.may_promote(facts, to) => {
+                Some(to) if facts.is_learner(to) && reconciler.may_promote(facts, to) => {
                     Phase::AskingStanding(
                         to,
                         io.run(Task::Ask { to, question: Question::Standing(()) }),
@@ -76,7 +76,7 @@ impl Promotion {
                 None => {
                     let mut learners = facts.state.conf_state.learners.iter();
                     let has_vacancy = facts.counts_voters()
-                        && learners.any(|id| steering.may_promote(facts, *id));
+                        && learners.any(|id| reconciler.may_promote(facts, *id));
                     let pause = facts.config.checks.learners.or(has_vacancy.then_some(ROUND));
                     self.goal = self.goal.filter(|_| pause.is_some());
                     self.pause.wait(io, facts, pause)?;
@@ -108,7 +108,7 @@ impl Promotion {
                 }
             }),
             Phase::ProbingAgain(id, task) => Ok(match (io.answer(task)?, facts.leading) {
-                (Ok(_), Some(term)) if steering.may_promote(facts, id) => {
+                (Ok(_), Some(term)) if reconciler.may_promote(facts, id) => {
                     Phase::Promoting(id, io.run(Task::Promote(id, term)))
                 }
                 _ => Phase::Choosing,

@@ -64,7 +64,7 @@ pub enum Question {
     /// Whether the member's own reads are late. Programs that make none do not answer.
     #[prost(message, tag = "12")]
     Probe(()),
-    /// How the member takes part in steering. Programs without steering do not answer.
+    /// The member's settings for the reconciler. Releases without one do not answer.
     #[prost(message, tag = "13")]
     Candidacy(()),
     /// What the member has seen since its start. Programs that keep no events do not answer.
@@ -135,7 +135,7 @@ pub enum Answer {
     /// A [`ProbeReport`].
     #[prost(enumeration = "ProbeReport", tag = "19")]
     Probe(i32),
-    /// How the member takes part in steering.
+    /// The member's settings for the reconciler.
     #[prost(message, tag = "20")]
     Candidacy(Candidacy),
     /// What the member has seen.

@@ -15,8 +15,9 @@
 //!
 //! In the code, a `?` on an `Option` means "wait for this": the function is called again after the
 //! next event. `io.run(task)` begins a [`Task`](crate::Task), and `io.result` waits for it.
-//! `attempt.ask` sends a step to one member, and a `Survey` to several. There, the method with the
-//! step's name answers it. If that takes long, the answer is `Pending`, and the step is sent again.
+//! `attempt.ask` sends a step to one member, and a `Broadcast` to several. There, the method with
+//! the step's name answers it. If that takes long, it responds with `Pending`, and gets the step
+//! again.
 //! Read `planted!(…)` as `false`. It is a bug that only the simulator turns on.
 //!
 //! An operator's call arrives as [`Event::Repair`](crate::Event::Repair). The member that was

@@ -12,6 +12,7 @@ use recovery::TimelineId;
 use state::{CommonVersion, Level};
 use units::NodeId;
 
+use crate::broadcast::{Answers, Broadcast, is_unknown, level};
 use crate::effect::{Effect, QuestionId, Task, TaskId};
 use crate::error::TaskError;
 use crate::event::UpgradeAction;
@@ -19,7 +20,6 @@ use crate::facts::Facts;
 use crate::io::Io;
 use crate::question::{Answer, Question};
 use crate::request_error::RequestError;
-use crate::survey::{Answers, Survey, is_unknown, level};
 use crate::versions::version_command;
 
 /// The most requests that run at once. Each `doctor` makes one.
@@ -43,8 +43,8 @@ enum Phase {
     /// A member that lags must not overlook a new member. Only `Finish` needs this, so that a
     /// cluster without a quorum has a status.
     Linearizing(TaskId),
-    AskingLevels(Survey),
-    AskingReleases(Answers, Survey),
+    AskingLevels(Broadcast),
+    AskingReleases(Answers, Broadcast),
     Proposing(TaskId, StatusResponse),
 }
 
@@ -91,14 +91,14 @@ impl Request {
                     Ok(_) => ask_levels(io, facts),
                     Err(error) => return Some(Err(error)),
                 },
-                Phase::AskingLevels(survey) => {
-                    let levels = survey.wait(io)?;
+                Phase::AskingLevels(broadcast) => {
+                    let levels = broadcast.wait(io)?;
                     let answered = facts.members().filter(|id| level(&levels, *id).is_some());
-                    let survey = Survey::begin(io, answered, Question::Release(()));
-                    Phase::AskingReleases(levels, survey)
+                    let broadcast = Broadcast::begin(io, answered, Question::Release(()));
+                    Phase::AskingReleases(levels, broadcast)
                 }
-                Phase::AskingReleases(levels, survey) => {
-                    let mut status = status(facts, levels, &survey.wait(io)?);
+                Phase::AskingReleases(levels, broadcast) => {
+                    let mut status = status(facts, levels, &broadcast.wait(io)?);
                     let (level, present) = (facts.config.supported.level, facts.state.level);
                     let is_due = self.action == UpgradeAction::Finish && level > present;
                     let version = facts.state.cluster_version;
@@ -121,7 +121,7 @@ impl Request {
 }
 
 fn ask_levels(io: &mut Io, facts: &Facts) -> Phase {
-    Phase::AskingLevels(Survey::begin(io, facts.members(), Question::Level(())))
+    Phase::AskingLevels(Broadcast::begin(io, facts.members(), Question::Level(())))
 }
 
 fn status(facts: &Facts, levels: &Answers, releases: &Answers) -> StatusResponse {

@@ -13,12 +13,12 @@ use state::{Command, Common, Level, Published, Version, downgrade_to, with_timel
 use tracing::{info, warn};
 use units::{NodeId, Term, Time, planted};
 
+use crate::broadcast::{Answers, Broadcast, is_unknown, level, version};
 use crate::config::Config;
 use crate::effect::{Task, TaskId};
 use crate::facts::{Facts, Pause};
 use crate::io::Io;
 use crate::question::Question;
-use crate::survey::{Answers, Survey, is_unknown, level, version};
 
 /// How often the leader asks the members for their versions. etcd's value. In a new term, the first
 /// rounds follow sooner, because the members of a new cluster do not start at the same time.
@@ -153,8 +153,8 @@ enum Restored {
 enum AgreementPhase {
     #[default]
     Following,
-    AskingVersions(Survey),
-    AskingLevels(Answers, Survey),
+    AskingVersions(Broadcast),
+    AskingLevels(Answers, Broadcast),
     /// With the version, if that is new.
     Proposing(TaskId, Option<Version>),
     Pausing(Time),
@@ -199,20 +199,20 @@ impl Agreement {
                 self.asked = facts.members().collect();
                 let is_new = mem::replace(&mut self.term, term) != term;
                 self.pause = if is_new { RETRY_AFTER } else { ASK_EVERY.min(self.pause * 2) };
-                let survey = Survey::begin(io, facts.members(), Question::Version(()));
-                AgreementPhase::AskingVersions(survey)
+                let broadcast = Broadcast::begin(io, facts.members(), Question::Version(()));
+                AgreementPhase::AskingVersions(broadcast)
             }
-            AgreementPhase::AskingVersions(survey) => {
-                let versions = survey.wait(io)?;
+            AgreementPhase::AskingVersions(broadcast) => {
+                let versions = broadcast.wait(io)?;
                 let can_raise = may_raise && facts.config.supported.level > facts.state.level;
                 let needs_levels = can_raise || is_provisional(&facts.state);
                 let asked =
                     facts.members().filter(|id| needs_levels && version(&versions, *id).is_some());
-                let survey = Survey::begin(io, asked, Question::Level(()));
-                AgreementPhase::AskingLevels(versions, survey)
+                let broadcast = Broadcast::begin(io, asked, Question::Level(()));
+                AgreementPhase::AskingLevels(versions, broadcast)
             }
-            AgreementPhase::AskingLevels(versions, survey) => {
-                let levels = survey.wait(io)?;
+            AgreementPhase::AskingLevels(versions, broadcast) => {
+                let levels = broadcast.wait(io)?;
                 // A lost connection looks like a member without levels, but hardly twice in a row.
                 let misses = levels.values().any(is_unknown);
                 let is_certain = mem::replace(&mut self.has_missed_level, misses) || !misses;
@@ -285,7 +285,7 @@ impl Agreement {
 /// Ends the downgrade that is enabled, once all members have its target version.
 pub(crate) enum Downgrade {
     Pausing(Pause),
-    Asking(Term, Survey),
+    Asking(Term, Broadcast),
     Proposing(TaskId),
 }
 
@@ -297,11 +297,11 @@ impl Downgrade {
             Self::Pausing(pause) => {
                 let term = pause.wait(io, facts, facts.config.checks.downgrade)?;
                 is_target(facts.config.supported.version).then(|| {
-                    Self::Asking(term, Survey::begin(io, facts.members(), Question::Version(())))
+                    Self::Asking(term, Broadcast::begin(io, facts.members(), Question::Version(())))
                 })
             }
-            Self::Asking(term, survey) => {
-                let versions = survey.wait(io)?;
+            Self::Asking(term, broadcast) => {
+                let versions = broadcast.wait(io)?;
                 let is_done =
                     facts.members().all(|id| version(&versions, id).is_some_and(is_target));
                 (is_done || planted!(DowngradeEndsEarly)).then(|| {

@@ -13,7 +13,7 @@ use units::{Revision, Time, planted};
 
 use crate::matching::Matching;
 use crate::ring::Ring;
-use crate::scans::{Scans, Turn};
+use crate::scans::{ScanRequest, Scans};
 use crate::stored::KeptSnapshots;
 use crate::stream::{QueuedBytes, Stream};
 use crate::watcher::{Phase, Watcher, WatcherKey};
@@ -425,15 +425,15 @@ impl Hub {
     /// Lets the next watcher of the last read catch up by one step. Returns `false` if there is
     /// none.
     fn step_in_scanned(&mut self) -> bool {
-        let Some(turn) = self.scans.scanned().and_then(|scanned| scanned.turns.front().copied())
+        let Some(turn) = self.scans.scanned().and_then(|scanned| scanned.requests.front().copied())
         else {
             return false;
         };
-        let Turn { key, next, .. } = turn;
+        let ScanRequest { key, next, .. } = turn;
         let is_served =
             waiting_for(&self.watchers, &turn).is_some() && self.has_room_or_waits(key, next);
         let scanned = self.scans.scanned().expect("the watcher still needs the result");
-        scanned.turns.pop_front();
+        scanned.requests.pop_front();
         if !is_served {
             return true;
         }
@@ -447,7 +447,7 @@ impl Hub {
         {
             (picked, None) => self.caught_up(key, picked, through),
             (picked, Some(stopped)) => {
-                scanned.turns.push_back(Turn { next: stopped.next(), ..turn });
+                scanned.requests.push_back(ScanRequest { next: stopped.next(), ..turn });
                 self.deliver_events(key, picked);
             }
         }
@@ -633,7 +633,7 @@ impl Hub {
 /// The watcher of a turn, unless it has ended or was canceled since.
 fn waiting_for<'a>(
     watchers: &'a BTreeMap<WatcherKey, Watcher>,
-    turn: &Turn,
+    turn: &ScanRequest,
 ) -> Option<&'a Watcher> {
     watchers.get(&turn.key).filter(|watcher| watcher.phase == Phase::Reading { token: turn.token })
 }

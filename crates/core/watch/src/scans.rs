@@ -34,7 +34,7 @@ const REVISION_BYTES_MAX: usize = 4 << 20;
 
 /// A watcher that waits for changes from the engine.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Turn {
+pub(crate) struct ScanRequest {
     pub(crate) key: WatcherKey,
     /// Distinguishes the watcher from a later one with the same key.
     pub(crate) token: u64,
@@ -46,7 +46,7 @@ pub(crate) struct Turn {
 #[derive(Debug, Default)]
 pub(crate) struct Scans {
     /// Some of these watchers may have been canceled since they were added.
-    queue: VecDeque<Turn>,
+    queue: VecDeque<ScanRequest>,
     stage: Stage,
     next_token: u64,
     /// Whether the next read is for the stream after `favoured`, and not for the first watcher.
@@ -74,14 +74,14 @@ pub(crate) struct Scanned {
     /// The changes are complete up to this revision.
     pub(crate) through: Revision,
     /// The watchers that have not received all of them yet.
-    pub(crate) turns: VecDeque<Turn>,
+    pub(crate) requests: VecDeque<ScanRequest>,
 }
 
 impl Scans {
     /// Adds a watcher to the queue. Returns the token of its turn.
     pub(crate) fn push(&mut self, key: WatcherKey, next: Revision) -> u64 {
         let token = self.draw_token();
-        self.queue.push_back(Turn { key, token, next });
+        self.queue.push_back(ScanRequest { key, token, next });
         token
     }
 
@@ -92,7 +92,7 @@ impl Scans {
         &mut self,
         to: Revision,
         bytes_max: usize,
-        waiting: impl Fn(&Turn) -> Option<&'a Watcher>,
+        waiting: impl Fn(&ScanRequest) -> Option<&'a Watcher>,
     ) -> Option<ReadRequest> {
         if self.scanned().is_some() || matches!(self.stage, Stage::Reading { .. }) {
             return None;
@@ -101,15 +101,15 @@ impl Scans {
             self.queue.pop_front();
         }
         if self.is_rotating {
-            self.favour_next_stream(&|turn| waiting(turn).is_some());
+            self.favour_next_stream(&|request| waiting(request).is_some());
         }
         self.is_rotating = !self.is_rotating;
         let (from, sharing) = (self.queue.front()?.next, self.queue.len().min(SHARING_MAX));
-        let turns = self.queue.iter().take(sharing).filter(|turn| turn.next >= from);
-        let wanted = turns.filter_map(|turn| {
-            let watcher = waiting(turn)?;
+        let requests = self.queue.iter().take(sharing).filter(|request| request.next >= from);
+        let wanted = requests.filter_map(|request| {
+            let watcher = waiting(request)?;
             let (interval, filters) = (watcher.interval.clone(), watcher.filters);
-            Some(WantedChanges { token: turn.token, from: turn.next, interval, filters })
+            Some(WantedChanges { token: request.token, from: request.next, interval, filters })
         });
         let mut wanted: Vec<_> = wanted.collect();
         wanted.sort_by_key(|wanted| wanted.from);
@@ -122,30 +122,30 @@ impl Scans {
 
     /// Takes the result of the running read. Returns the watchers that leave the queue because
     /// their next revision is compacted.
-    pub(crate) fn end(&mut self, answered: u64, outcome: ReadOutcome) -> VecDeque<Turn> {
+    pub(crate) fn end(&mut self, answered: u64, outcome: ReadOutcome) -> VecDeque<ScanRequest> {
         let Stage::Reading { token, from, sharing } = core::mem::take(&mut self.stage) else {
             unreachable!("a result belongs to an open request");
         };
         assert_eq!(answered, token, "a result belongs to the open request");
-        let (turns, others): (VecDeque<_>, VecDeque<_>) =
-            self.queue.drain(..sharing).partition(|turn| match &outcome {
-                ReadOutcome::Changes { through, .. } => (from..=*through).contains(&turn.next),
-                ReadOutcome::Compacted { revision } => turn.next < *revision,
-                ReadOutcome::Large { .. } => turn.next == from,
+        let (requests, others): (VecDeque<_>, VecDeque<_>) =
+            self.queue.drain(..sharing).partition(|request| match &outcome {
+                ReadOutcome::Changes { through, .. } => (from..=*through).contains(&request.next),
+                ReadOutcome::Compacted { revision } => request.next < *revision,
+                ReadOutcome::Large { .. } => request.next == from,
             });
-        others.into_iter().rev().for_each(|turn| self.queue.push_front(turn));
+        others.into_iter().rev().for_each(|request| self.queue.push_front(request));
         let (changes, spans, through) = match outcome {
             ReadOutcome::Changes { changes, through } => (changes, BTreeMap::new(), through),
-            ReadOutcome::Compacted { .. } => return turns,
+            ReadOutcome::Compacted { .. } => return requests,
             ReadOutcome::Large { spans } => (Vec::new(), spans, from),
         };
-        self.stage = Stage::Serving(Scanned { changes, spans, through, turns });
+        self.stage = Stage::Serving(Scanned { changes, spans, through, requests });
         VecDeque::new()
     }
 
     /// The result of the last read, as long as a watcher needs it.
     pub(crate) fn scanned(&mut self) -> Option<&mut Scanned> {
-        if matches!(&self.stage, Stage::Serving(scanned) if scanned.turns.is_empty()) {
+        if matches!(&self.stage, Stage::Serving(scanned) if scanned.requests.is_empty()) {
             self.stage = Stage::Idle;
         }
         match &mut self.stage {
@@ -155,19 +155,19 @@ impl Scans {
     }
 
     /// Moves the first watcher of the next stream, in the circle of their ids, to the front.
-    fn favour_next_stream(&mut self, is_waiting: &dyn Fn(&Turn) -> bool) {
+    fn favour_next_stream(&mut self, is_waiting: &dyn Fn(&ScanRequest) -> bool) {
         let favoured = self.favoured;
-        let rank = |turn: &Turn| (Some(turn.key.0) <= favoured, turn.key.0);
-        let mut best: Option<(usize, Turn)> = None;
-        for (at, turn) in self.queue.iter().enumerate().take(ROTATION_MAX) {
-            if best.is_none_or(|(_, best)| rank(turn) < rank(&best)) && is_waiting(turn) {
-                best = Some((at, *turn));
+        let rank = |request: &ScanRequest| (Some(request.key.0) <= favoured, request.key.0);
+        let mut best: Option<(usize, ScanRequest)> = None;
+        for (at, request) in self.queue.iter().enumerate().take(ROTATION_MAX) {
+            if best.is_none_or(|(_, best)| rank(request) < rank(&best)) && is_waiting(request) {
+                best = Some((at, *request));
             }
         }
-        if let Some((at, turn)) = best {
+        if let Some((at, request)) = best {
             self.queue.remove(at);
-            self.queue.push_front(turn);
-            self.favoured = Some(turn.key.0);
+            self.queue.push_front(request);
+            self.favoured = Some(request.key.0);
         }
     }
 

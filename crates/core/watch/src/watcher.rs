@@ -54,7 +54,7 @@ pub(crate) enum Phase {
     },
     /// The watcher is behind, and waits for changes from the engine.
     Reading {
-        /// The token of its [`Turn`](crate::scans::Turn).
+        /// The token of its [`ScanRequest`](crate::scans::ScanRequest).
         token: u64,
     },
 }

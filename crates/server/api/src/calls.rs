@@ -90,7 +90,7 @@ pub(crate) fn need(method: Method, caller: &Caller) -> Need {
 pub(crate) fn obstacle(shared: &Shared, method: Method, caller: &Caller) -> Option<Obstacle> {
     // The stream may replace one that etcd would have kept, so it gets `no leader` no earlier.
     let may_have_moved =
-        || caller.moves_streams && shared.probing.is_some() && !shared.ends.is_leader_lost();
+        || caller.moves_streams && shared.probing.is_some() && !shared.terminator.is_leader_lost();
     let obstacle = shared.obstacle(need(method, caller));
     obstacle.filter(|obstacle| *obstacle != Obstacle::NoLeader || !may_have_moved())
 }

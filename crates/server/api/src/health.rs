@@ -53,7 +53,7 @@ impl Health {
         let is_known = request.service == OVERALL;
         let of =
             move |fitness| if is_known { status(fitness) } else { ServingStatus::ServiceUnknown };
-        let watching = (self.shared.ends.of(caller), self.shared.diversion.watch(), None);
+        let watching = (self.shared.terminator.of(caller), self.shared.diversion.watch(), None);
         let changes =
             stream::try_unfold(watching, move |(mut end, mut fitness, sent)| async move {
                 let status = tokio::select! {

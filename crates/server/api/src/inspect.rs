@@ -14,10 +14,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
 use crate::activity::{Grouping, Recording};
-use crate::ends::StreamEnd;
 use crate::error;
 use crate::identify::Identity;
 use crate::shared::Shared;
+use crate::stream_termination::StreamEnd;
 
 /// The time between reports. Each report visits all watchers, so it must not be too frequent.
 const INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;
@@ -81,7 +81,7 @@ impl Inspect {
                 depth,
                 by_host,
             })?),
-            end: self.shared.ends.of(caller),
+            end: self.shared.terminator.of(caller),
             ticks,
         };
         let reports = stream::try_unfold(reports, |mut reports| async move {

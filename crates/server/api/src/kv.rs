@@ -32,10 +32,10 @@ use crate::activity::{received, sent};
 use crate::attributes::Described;
 use crate::diversion::retries;
 use crate::error;
+use crate::fair_scheduling::{Collected, SMALL_BYTES};
 use crate::identify::Identity;
 use crate::shared::{Shared, expect_outcome};
 use crate::slow::Reading;
-use crate::turns::{Collected, SMALL_BYTES};
 
 /// A range whose chunks are not all read yet.
 struct Chunks {

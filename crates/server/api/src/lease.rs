@@ -21,11 +21,11 @@ use tonic::Status;
 use units::{LeaseId, planted};
 
 use crate::attributes::Described;
-use crate::ends::StreamEnd;
 use crate::error;
 use crate::identify::Identity;
 use crate::monitor::{Monitor, note_broken};
 use crate::shared::{Shared, expect_outcome};
+use crate::stream_termination::StreamEnd;
 
 /// The TTL that `LeaseTimeToLive` reports for a lease that does not exist. A keep-alive reports 0.
 const NO_TTL: i64 = -1;
@@ -83,7 +83,7 @@ impl Lease {
         caller: &Caller,
         requests: Messages<LeaseKeepAliveRequest>,
     ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
-        let (end, monitor) = (self.shared.ends.of(caller), Arc::clone(&self.shared.monitor));
+        let (end, monitor) = (self.shared.terminator.of(caller), Arc::clone(&self.shared.monitor));
         let diverted = self.shared.diversion.end_of(Method::LeaseLeaseKeepAlive, caller);
         let asked = KeepAlives { end, requests, monitor };
         let asked = stream::try_unfold(asked, |mut asked| async move {

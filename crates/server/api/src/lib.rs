@@ -20,7 +20,7 @@
 //! - Answers and changes take room in the budget of the caller's connection. A client that does not
 //!   read only delays itself.
 //! - Reads, proposals and logins of clients wait for their turn, and reads take their memory from
-//!   the member's budget before they collect records (`turns.rs`).
+//!   the member's budget before they collect records (`fair_scheduling.rs`).
 //!
 //! # What it does not know
 //!
@@ -38,8 +38,8 @@ mod cluster;
 mod compat;
 mod diversion;
 mod downgrade;
-mod ends;
 mod error;
+mod fair_scheduling;
 mod gate;
 mod health;
 mod http;
@@ -65,8 +65,8 @@ mod secrets;
 mod shared;
 mod slow;
 mod snapshot;
+mod stream_termination;
 mod tenants;
-mod turns;
 mod upgrade;
 mod users;
 mod v2;

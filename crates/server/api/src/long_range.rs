@@ -90,7 +90,7 @@ impl Kv {
                 .await
                 .map_err(|_| Status::deadline_exceeded("the client has stopped reading the range"))?
                 .map_err(|_| Status::cancelled("context canceled"))?;
-            let turn = self.shared.long_turn(flow).await?;
+            let turn = self.shared.long_read_permit(flow).await?;
             let bytes = PIECE_BYTES.min(rest.bytes());
             let (turn, _grant) =
                 self.shared.with_memory(flow, turn, Purpose::Answer, bytes).await?;

@@ -208,7 +208,7 @@ impl Api {
         if origin == Origin::Locks {
             // Such a call may have written already, so its client must not repeat it.
             shared.diversion = Arc::default();
-            shared.ends.stop_delay = Some(LOCK_STOP_DELAY);
+            shared.terminator.stop_delay = Some(LOCK_STOP_DELAY);
         }
         let shared = || shared.clone();
         Services::with_autopilot_of(Arc::new(Table {

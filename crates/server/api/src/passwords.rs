@@ -19,7 +19,7 @@ impl Shared {
         name: &str,
         password: &Password,
     ) -> Result<(), Status> {
-        let _turn = self.login_turn(caller).await?;
+        let _turn = self.login_permit(caller).await?;
         let hash = self.handle.published().auth.password(name).cloned();
         let passwords = &self.logins.passwords;
         let matches = match hash {

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use scheduler::fair::{Begun, FairQueue, Flow};
+use scheduler::fair::{FairQueue, Flow, RunningRequest};
 use services::Caller;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -110,17 +110,17 @@ pub(crate) struct Lane {
 
 struct Waiter {
     weight: usize,
-    sender: oneshot::Sender<Turn>,
+    sender: oneshot::Sender<QueuePermit>,
 }
 
 /// A part of a lane's capacity, until this is dropped.
-pub(crate) struct Turn {
+pub(crate) struct QueuePermit {
     lane: Arc<Lane>,
     weight: usize,
     /// The load when the turn began.
     ahead: usize,
     /// `None` if the request has not passed the queue. Boxed, so that futures stay small.
-    queued: Option<Box<(Begun, Instant)>>,
+    queued: Option<Box<(RunningRequest, Instant)>>,
 }
 
 impl Lane {
@@ -128,7 +128,7 @@ impl Lane {
         Self::widening(capacity, spare, charge, 0)
     }
 
-    /// A lane whose capacity can grow by `wider`; see [`Turn::committed_after`].
+    /// A lane whose capacity can grow by `wider`; see [`QueuePermit::committed_after`].
     fn widening(capacity: usize, spare: usize, charge: Charge, wider: usize) -> Arc<Self> {
         let widening = Widening::up_to(wider);
         let (load, waiting, queue) = Default::default();
@@ -141,17 +141,17 @@ impl Lane {
 
     /// A turn, if the lane has room and no request waits. This takes no lock, and charges no
     /// client.
-    pub(crate) fn try_enter(self: &Arc<Self>, weight: usize) -> Option<Turn> {
+    pub(crate) fn try_enter(self: &Arc<Self>, weight: usize) -> Option<QueuePermit> {
         if self.waiting.load(SeqCst) > 0 {
             return None;
         }
         let load = self.load.fetch_add(weight, SeqCst);
-        let turn = Turn { lane: Arc::clone(self), weight, ahead: load, queued: None };
+        let turn = QueuePermit { lane: Arc::clone(self), weight, ahead: load, queued: None };
         (load < self.capacity()).then_some(turn)
     }
 
     /// Waits for a turn; `None` if too many requests wait.
-    pub(crate) async fn enter(self: &Arc<Self>, flow: Flow, weight: usize) -> Option<Turn> {
+    pub(crate) async fn enter(self: &Arc<Self>, flow: Flow, weight: usize) -> Option<QueuePermit> {
         let (sender, turn) = oneshot::channel();
         {
             let mut queue = self.queue.lock();
@@ -177,7 +177,7 @@ impl Lane {
         }
     }
 
-    fn next(self: &Arc<Self>) -> Option<(oneshot::Sender<Turn>, Turn)> {
+    fn next(self: &Arc<Self>) -> Option<(oneshot::Sender<QueuePermit>, QueuePermit)> {
         let mut queue = self.queue.lock();
         loop {
             let (begun, Waiter { weight, sender }) = match self.load.load(SeqCst) {
@@ -189,21 +189,24 @@ impl Lane {
             if !sender.is_closed() {
                 let ahead = self.load.fetch_add(weight, SeqCst);
                 let queued = Some(Box::new((begun, Instant::now())));
-                return Some((sender, Turn { lane: Arc::clone(self), weight, ahead, queued }));
+                return Some((
+                    sender,
+                    QueuePermit { lane: Arc::clone(self), weight, ahead, queued },
+                ));
             }
             queue.finish(begun, 0);
         }
     }
 }
 
-impl Turn {
+impl QueuePermit {
     /// Ends the turn of a proposal that has succeeded in this time.
     pub(crate) fn committed_after(self, took: Duration) {
         self.lane.widening.learn(self.weight, self.ahead, took);
     }
 }
 
-impl Drop for Turn {
+impl Drop for QueuePermit {
     fn drop(&mut self) {
         let lane = &self.lane;
         if let Some(&(begun, since)) = self.queued.as_deref() {
@@ -226,9 +229,9 @@ mod tests {
 
     use futures_util::FutureExt;
 
-    use super::{Arc, Charge, Flow, Lane, Queues, Turn, WAITING_MAX, WINDOW_BYTES};
+    use super::{Arc, Charge, Flow, Lane, QueuePermit, Queues, WAITING_MAX, WINDOW_BYTES};
 
-    type Entering<'a> = Pin<Box<dyn Future<Output = Option<Turn>> + 'a>>;
+    type Entering<'a> = Pin<Box<dyn Future<Output = Option<QueuePermit>> + 'a>>;
 
     /// A request of this client that has to wait.
     fn waiting(lane: &Arc<Lane>, client: u64) -> Entering<'_> {
@@ -237,7 +240,7 @@ mod tests {
         entering
     }
 
-    fn turn(entering: impl Future<Output = Option<Turn>>) -> Turn {
+    fn turn(entering: impl Future<Output = Option<QueuePermit>>) -> QueuePermit {
         entering.now_or_never().expect("it does not wait").expect("it is not refused")
     }
 

@@ -20,12 +20,12 @@ use urls::Scheme;
 
 use crate::activity::Activity;
 use crate::diversion::Diversion;
-use crate::ends::Ends;
 use crate::error;
 use crate::logins::Logins;
 use crate::monitor::Monitor;
 use crate::policy::Policy;
 use crate::queues::Queues;
+use crate::stream_termination::StreamTerminator;
 use crate::tenants::Tenants;
 
 /// The limits and timeouts of the API.
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     pub(crate) acts_as_root: bool,
     /// Whether the cluster is from `etcdd init`.
     pub(crate) has_own_ca: bool,
-    pub(crate) ends: Ends,
+    pub(crate) terminator: StreamTerminator,
     pub(crate) diversion: Arc<Diversion>,
     /// The task that sets the fitness in `diversion`, if clients are diverted.
     pub(crate) probing: Option<Arc<JoinSet<()>>>,
@@ -94,7 +94,7 @@ impl Shared {
             PlantedBug::plant(bugs.find(|bug| format!("{bug:?}") == name));
         }
         Self {
-            ends: Ends::new(handle.clone(), options.election_timeout, stopping),
+            terminator: StreamTerminator::new(handle.clone(), options.election_timeout, stopping),
             queues: Arc::new(Queues::new(
                 handle.config().reads_max,
                 handle.config().consensus.limits.uncommitted_bytes_max,

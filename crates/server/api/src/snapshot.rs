@@ -42,7 +42,7 @@ impl Snapshots {
         _: SnapshotRequest,
     ) -> Result<Messages<SnapshotResponse>, Status> {
         let (to_client, messages) = mpsc::channel(QUEUED_MAX);
-        let (service, mut end) = (self.clone(), self.shared.ends.of(caller));
+        let (service, mut end) = (self.clone(), self.shared.terminator.of(caller));
         // A stream is not polled while its client does not read. The download must end then too,
         // because a member that stops waits for its reads.
         let task = tokio::spawn(async move {

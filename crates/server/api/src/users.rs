@@ -276,7 +276,7 @@ impl Users {
     /// The hash of a password, as base64. Members exchange it in this form, as in etcd.
     async fn hashed(&self, caller: &Caller, password: &mut String) -> Result<String, Status> {
         let password = Password::new(mem::take(password));
-        let _turn = self.shared.login_turn(caller).await?;
+        let _turn = self.shared.login_permit(caller).await?;
         let hash = self.shared.logins.passwords.hash(&password).await.map_err(identify::failed)?;
         Ok(STANDARD.encode(hash))
     }

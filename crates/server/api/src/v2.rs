@@ -25,8 +25,8 @@ use units::NodeId;
 
 use self::rights::{Access, Rights, permitted};
 use self::waiting::Watchers;
+use crate::fair_scheduling::Collected;
 use crate::shared::Shared;
-use crate::turns::Collected;
 use crate::{cluster, error, identify};
 
 /// The v2 store of a member. Cheap to clone.
@@ -188,7 +188,7 @@ impl Session for MemberSession {
         self.rights.check_root()?;
         let (passwords, password) =
             (&self.shared.service.logins.passwords, Password::new(password));
-        let _turn = self.shared.service.login_turn(&self.caller).await?;
+        let _turn = self.shared.service.login_permit(&self.caller).await?;
         Ok(passwords.hash(&password).await.map_err(identify::failed)?)
     }
 

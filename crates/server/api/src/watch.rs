@@ -67,9 +67,9 @@ impl Watch {
         caller: &Caller,
         requests: Messages<WatchRequest>,
     ) -> Result<Messages<WatchPiece>, Status> {
-        let mut end = self.shared.ends.of(caller);
+        let mut end = self.shared.terminator.of(caller);
         let diverted = self.shared.diversion.end_of(Method::WatchWatch, caller);
-        let stop_delay = self.shared.ends.stop_delay;
+        let stop_delay = self.shared.terminator.stop_delay;
         let end = async move {
             let status = tokio::select! {
                 status = end.wait() => status,

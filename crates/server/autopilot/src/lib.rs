@@ -1,6 +1,6 @@
 //! What a member does with sockets, files and clocks for a cluster that looks after itself.
 //!
-//! `lifecycle::canvass` decides how a member starts, `upkeep` chooses the voters and the leader,
+//! `lifecycle::discovery` decides how a member starts, `upkeep` chooses the voters and the leader,
 //! and `recovery` decides about timelines and backups.
 //!
 //! | module | job |
@@ -11,7 +11,7 @@
 //! | [`machines`] | decides which machines belong to the cluster, and at which addresses |
 //! | `rotation`, `users`, `expiry` | rotate the CAs, issue user certificates, and report expiries |
 //! | [`settings`] | checks, stores and applies the shared settings |
-//! | `survey` | asks all members for their settings and certificates |
+//! | `member_reports` | asks all members for their settings and certificates |
 //! | [`lineage`] | keeps a cluster apart from one that was restored from it |
 //! | [`conflicts`] | shows the member's timeline, and the others that it has found |
 //! | `backups` | saves backups while the member leads, and restores one |
@@ -39,11 +39,11 @@ mod exchange;
 mod expiry;
 pub mod lineage;
 pub mod machines;
+mod member_reports;
 mod pilot;
 pub mod presence;
 mod rotation;
 pub mod settings;
-mod survey;
 mod users;
 
 pub use drain::end_own_drain;

@@ -12,7 +12,7 @@ use axum::routing::{get, put};
 use config::Config;
 use futures_util::future::join_all;
 use host::Incident;
-use lifecycle::canvass::{Canvass, ClusterReport, Presence};
+use lifecycle::discovery::{ClusterReport, DiscoveryRound, Presence};
 use pki::MachineDir;
 use serde::{Deserialize, Serialize};
 use state::Member;
@@ -28,7 +28,7 @@ use crate::exchange::{Contact, answer, json, request};
 use crate::lineage::recorded_timeline;
 use crate::machines::{is_valid, namesakes};
 use crate::pilot::Pilot;
-use crate::{conflicts, survey};
+use crate::{conflicts, member_reports};
 
 const PATH: &str = "/autopilot";
 const MEMBERS_PATH: &str = "/autopilot/members";
@@ -66,10 +66,11 @@ pub fn pages(pilot: &Pilot) -> Router {
     let show = async |State(pilot): State<Pilot>| answer(Ok(report(&pilot).await));
     let add = async |State(pilot): State<Pilot>, body: Body| answer(admit(&pilot, body).await);
     let timeline = async |State(pilot): State<Pilot>| json(&pilot.timeline_report());
-    let describe =
-        async |State(pilot): State<Pilot>, body: Body| answer(survey::respond(&pilot, body).await);
+    let describe = async |State(pilot): State<Pilot>, body: Body| {
+        answer(member_reports::respond(&pilot, body).await)
+    };
     Router::new()
-        .route(survey::PATH, put(describe))
+        .route(member_reports::PATH, put(describe))
         .route(PATH, get(show))
         .route(conflicts::PATH, get(timeline))
         .route(MEMBERS_PATH, put(add))
@@ -81,7 +82,7 @@ pub fn pages(pilot: &Pilot) -> Router {
 /// # Errors
 ///
 /// When the machine's list of peers cannot be read.
-pub async fn canvass(config: &Config, connector: &Connector) -> Result<Canvass, String> {
+pub async fn discover(config: &Config, connector: &Connector) -> Result<DiscoveryRound, String> {
     let (settings, patience) =
         (&config.cluster.autopilot, 2 * config.election_timeout + config.connect_timeout());
     let mut contacts = BTreeSet::from_iter(founders(config));
@@ -102,7 +103,7 @@ pub async fn canvass(config: &Config, connector: &Connector) -> Result<Canvass, 
         (contact, presence)
     };
     let answers = join_all(contacts.into_iter().map(ask)).await;
-    Ok(Canvass {
+    Ok(DiscoveryRound {
         timeline: recorded_timeline(&config.data_dir)?,
         urls: config.advertise_peer_urls.to_strings(),
         founders: founders(config),
@@ -113,11 +114,11 @@ pub async fn canvass(config: &Config, connector: &Connector) -> Result<Canvass, 
 /// Returns when the cluster has removed this member while it was cut off. Only former peers would
 /// tell it that, and all of them may be gone.
 pub async fn until_excluded(pilot: &Pilot, connector: &Connector) {
-    let excludes = |round: Canvass| {
-        Canvass { timeline: pilot.timeline_report().timeline, ..round }
+    let excludes = |round: DiscoveryRound| {
+        DiscoveryRound { timeline: pilot.timeline_report().timeline, ..round }
             .excludes(pilot.handle.identity())
     };
-    while pilot.is_led() || !canvass(&pilot.config, connector).await.is_ok_and(excludes) {
+    while pilot.is_led() || !discover(&pilot.config, connector).await.is_ok_and(excludes) {
         sleep(DOUBT_EVERY * pilot.config.election_timeout).await;
     }
 }
@@ -126,12 +127,12 @@ pub async fn until_excluded(pilot: &Pilot, connector: &Connector) {
 ///
 /// # Errors
 ///
-/// When one has, or as [`canvass`].
+/// When one has, or as [`discover`].
 pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result<(), String> {
     for _ in 0..DOUBT_EVERY {
         // The stop of this member may have caused an election.
         sleep(config.election_timeout).await;
-        for (url, answer) in canvass(config, connector).await?.answers {
+        for (url, answer) in discover(config, connector).await?.answers {
             if matches!(answer, Ok(Presence::Running(report)) if report.has_quorum) {
                 return Err(format!("the cluster still works at {url}; omit --force-new-cluster"));
             }
@@ -140,7 +141,7 @@ pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result
     Ok(())
 }
 
-/// Asks a contact from a [`canvass`] to add this member as a learner.
+/// Asks a contact from a [`discover`] to add this member as a learner.
 ///
 /// # Errors
 ///

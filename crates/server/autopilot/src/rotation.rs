@@ -17,17 +17,17 @@ use tracing::info;
 
 use crate::exchange::json;
 use crate::machines::is_valid;
+use crate::member_reports::{self, MemberReport, MemberReports, label};
 use crate::pilot::{Pilot, from_now, profile, recorded_ca_state};
-use crate::survey::{self, MemberReport, Survey, label};
 use crate::users::signer_id;
 
-/// The pause between two surveys. A member needs a few syncs to follow a step.
+/// The pause between two probes. A member needs a few syncs to follow a step.
 const POLL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn status(pilot: &Pilot) -> Result<CaStatusResponse, Status> {
     pilot.machine_dir()?;
-    let survey = survey::all(pilot, None).await;
-    described(pilot, &pilot.ca_state()?, &survey)
+    let reports = member_reports::all(pilot, None).await;
+    described(pilot, &pilot.ca_state()?, &reports)
 }
 
 pub(crate) async fn rotate(
@@ -97,13 +97,15 @@ async fn start(pilot: &Pilot, present: &Keyring, request: &CaRotateRequest) -> R
 }
 
 async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
-    let survey = await_members(pilot, state).await;
-    if !survey::has_majority(&survey, |member, report| delay(state, member, report).is_none()) {
+    let reports = await_members(pilot, state).await;
+    if !member_reports::has_majority(&reports, |member, report| {
+        delay(state, member, report).is_none()
+    }) {
         let why =
             "too few voters are ready, so this would cost the quorum; see `etcdctl ca status`";
         return Err(Status::aborted(why));
     }
-    let blocking = described(pilot, state, &survey)?.dependents.into_iter().filter(|it| it.blocks);
+    let blocking = described(pilot, state, &reports)?.dependents.into_iter().filter(|it| it.blocks);
     let lines = String::from_iter(
         blocking.take(10).map(|it| format!("\n  {} {:?}: {}", it.kind, it.name, it.reason)),
     );
@@ -114,7 +116,7 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
         )));
     }
     let (is_last, new_id) = (state.phase == RotationPhase::Reissuing, signer_id(state)?);
-    let next = if is_last { state.concluded(spared_keys(&survey)) } else { state.reissuing() };
+    let next = if is_last { state.concluded(spared_keys(&reports)) } else { state.reissuing() };
     let change = |registry: &mut Registry| {
         // Tokens name the old peer CA, or the holder of an old key may have created them.
         registry.tokens.clear();
@@ -177,15 +179,15 @@ fn expire(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
 }
 
 /// Gives the members that respond some time to follow the present step.
-async fn await_members(pilot: &Pilot, state: &CaState) -> Survey {
+async fn await_members(pilot: &Pilot, state: &CaState) -> MemberReports {
     let deadline = Instant::now() + pilot.config.request_timeout();
     loop {
-        let survey = survey::all(pilot, None).await;
-        let is_any_late = survey.iter().any(|(member, report)| {
+        let reports = member_reports::all(pilot, None).await;
+        let is_any_late = reports.iter().any(|(member, report)| {
             report.as_ref().is_ok_and(|report| delay(state, member, report).is_some())
         });
         if !is_any_late || Instant::now() >= deadline {
-            return survey;
+            return reports;
         }
         sleep(POLL).await;
     }
@@ -204,13 +206,17 @@ fn delay(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'st
     }
 }
 
-fn spared_keys(survey: &Survey) -> BTreeSet<String> {
-    let reports = || survey.iter().flat_map(|(_, report)| report);
-    let connected = reports().flat_map(|report| &report.peer_keys);
-    connected.filter(|key| reports().any(|it| it.own_keys.contains(*key))).cloned().collect()
+fn spared_keys(reports: &MemberReports) -> BTreeSet<String> {
+    let received = || reports.iter().flat_map(|(_, report)| report);
+    let connected = received().flat_map(|report| &report.peer_keys);
+    connected.filter(|key| received().any(|it| it.own_keys.contains(*key))).cloned().collect()
 }
 
-fn described(pilot: &Pilot, state: &CaState, survey: &Survey) -> Result<CaStatusResponse, Status> {
+fn described(
+    pilot: &Pilot,
+    state: &CaState,
+    reports: &MemberReports,
+) -> Result<CaStatusResponse, Status> {
     let (registry, members) = pilot.cluster();
     let (is_last, mut dependents) = (state.phase == RotationPhase::Reissuing, Vec::new());
     let mut add = |kind: &str, name: &str, reason: &str, blocks: bool| {
@@ -222,7 +228,7 @@ fn described(pilot: &Pilot, state: &CaState, survey: &Survey) -> Result<CaStatus
             blocks: blocks
         }));
     };
-    for (member, report) in survey.iter().filter(|_| state.version > 0) {
+    for (member, report) in reports.iter().filter(|_| state.version > 0) {
         match report.as_ref().map(|it| (delay(state, member, it), it.uses_newest_cas)) {
             Err(why) => add("member", &label(member), why, true),
             Ok((Some(why), _)) => add("member", &label(member), why, true),
@@ -232,7 +238,7 @@ fn described(pilot: &Pilot, state: &CaState, survey: &Survey) -> Result<CaStatus
     }
     if state.next.is_some() {
         let valid = registry.machines.iter().filter(|it| is_valid(it, &registry, &members));
-        for machine in valid.filter(|it| survey.iter().all(|(member, _)| member.id != it.member)) {
+        for machine in valid.filter(|it| reports.iter().all(|(member, _)| member.id != it.member)) {
             add("member", &machine.name, "is absent; start or remove it", true);
         }
         let (new_id, now) = (signer_id(state)?, from_now(Duration::ZERO));
@@ -241,7 +247,7 @@ fn described(pilot: &Pilot, state: &CaState, survey: &Survey) -> Result<CaStatus
             add("user", &user.user, &format!("renew or revoke certificate {}", user.serial), true);
         }
     }
-    for (member, report) in survey {
+    for (member, report) in reports {
         // A machine's `root.pem` only changes when the machine reissues.
         let clients = report.iter().flat_map(|report| &report.clients);
         for client in clients.filter(|it| it.is_old && (is_last || !it.is_machine)) {

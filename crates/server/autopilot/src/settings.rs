@@ -15,8 +15,8 @@ use tonic::Status;
 use tracing::info;
 
 use crate::exchange::json;
+use crate::member_reports::{self, label};
 use crate::pilot::Pilot;
-use crate::survey::{self, label};
 
 /// A retention has no meaning without its mode, so both are stored together.
 const COMPACTION: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retention"];
@@ -72,10 +72,13 @@ pub fn ignored_lines(directory: &MachineDir) -> Vec<String> {
 }
 
 pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
-    let members = survey::all(pilot, None).await.into_iter().map(|(member, report)| match report {
-        Ok(report) => message!(MemberSettings { name: label(&member), settings: report.settings }),
-        Err(error) => message!(MemberSettings { name: label(&member), error: error }),
-    });
+    let members =
+        member_reports::all(pilot, None).await.into_iter().map(|(member, report)| match report {
+            Ok(report) => {
+                message!(MemberSettings { name: label(&member), settings: report.settings })
+            }
+            Err(error) => message!(MemberSettings { name: label(&member), error: error }),
+        });
     message!(ConfigResponse {
         members: members.collect(),
         settings: pilot.cluster().0.settings.clone()
@@ -92,7 +95,7 @@ pub(crate) async fn set(pilot: &Pilot, request: &ConfigSetRequest) -> Result<(),
     let present = pilot.cluster().0.settings.clone();
     let next = edited(&pilot.config, &present, request).map_err(Status::invalid_argument)?;
     let drops_any = present.keys().any(|name| !next.contains_key(name));
-    for (member, report) in survey::all(pilot, Some(&next)).await {
+    for (member, report) in member_reports::all(pilot, Some(&next)).await {
         let why = match report.map(|report| report.objection) {
             Ok(Some(objection)) => objection,
             Err(why) if drops_any => format!("{why}; its own flags are unknown, so set a value"),
@@ -120,11 +123,11 @@ pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
     if !pilot.is_upgraded() || pilot.cluster().0.flags == *own && pilot.is_registered() {
         return Ok(());
     }
-    let survey = survey::all(pilot, None).await;
-    if !survey::has_majority(&survey, |_, _| true) {
+    let reports = member_reports::all(pilot, None).await;
+    if !member_reports::has_majority(&reports, |_, _| true) {
         return Err(Status::unavailable("too few voters report their flags"));
     }
-    let in_use = Vec::from_iter(survey.into_iter().flat_map(|(_, it)| it).map(|it| it.flags));
+    let in_use = Vec::from_iter(reports.into_iter().flat_map(|(_, it)| it).map(|it| it.flags));
     let recorded = pilot.change(|registry, _| {
         registry.flags = current_flags(&registry.flags, own, &in_use);
         if !pilot.is_registered() && pilot.handle.leading().ready {

@@ -11,8 +11,8 @@ use tonic::Status;
 use tracing::info;
 
 use crate::expiry::unix_seconds;
+use crate::member_reports;
 use crate::pilot::{Pilot, check_room, from_now, life};
-use crate::survey;
 
 /// The longest common name that X.509 allows.
 const USER_BYTES_MAX: usize = 64;
@@ -99,8 +99,11 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<usize, Status> {
     let serial = name.replace([':', ' '], "").trim_start_matches("00").to_ascii_lowercase();
     let is_named = |number: &str, user: &str| number == serial || !name.is_empty() && user == name;
     // A connection outlives its certificate, and also the record of it.
-    let reports =
-        if pilot.machine_dir().is_ok() { survey::all(pilot, None).await } else { Vec::new() };
+    let reports = if pilot.machine_dir().is_ok() {
+        member_reports::all(pilot, None).await
+    } else {
+        Vec::new()
+    };
     let clients = reports.into_iter().flat_map(|(_, report)| report).flat_map(|it| it.clients);
     let connected = clients.filter(|it| !it.is_machine && is_named(&it.serial, &it.user));
     let mut unlisted = Vec::from_iter(connected.map(|client| {

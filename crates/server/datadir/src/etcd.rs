@@ -48,7 +48,7 @@ mod v2;
 
 use std::path::Path;
 
-pub use lifecycle::survey::Others;
+pub use lifecycle::peer_versions::Others;
 
 pub use self::adopt::{Adoption, adopt, adopt_beside};
 pub(crate) use self::database::Database;

@@ -37,7 +37,7 @@ mod requests;
 mod serve;
 mod socket;
 mod streams;
-mod turns;
+mod time_slices;
 mod unread;
 mod workers;
 

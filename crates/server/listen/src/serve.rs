@@ -34,7 +34,7 @@ use crate::head_timer::HeadTimer;
 use crate::requests::{Limited, REQUESTS_MAX, Requests};
 use crate::socket::{BindError, Encryption, IncomingTunnels, Listener, Ports, Socket, Stream};
 use crate::streams::Streams;
-use crate::turns::{SLICE, in_slices};
+use crate::time_slices::{SLICE, in_slices};
 use crate::unread::{Metered, RequestBody, Unread};
 use crate::workers::{Key, Workers};
 

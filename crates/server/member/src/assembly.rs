@@ -8,7 +8,7 @@ use config::build_info::RELEASE;
 use datadir::{JournalPart, Journals};
 use host::Handle;
 
-use crate::plan::Settled;
+use crate::plan::CheckedConfig;
 use crate::serving::Routes;
 use crate::{BadConfig, Config, Error, Member, Parts};
 
@@ -83,8 +83,8 @@ impl Assembly {
     ///
     /// Every error that prevents the start. The member has not changed any data of other programs.
     pub async fn start(self, config: Config) -> Result<Member, Error> {
-        let (settled, routes) = self.settle(config)?;
-        Member::assemble(settled, routes).await.map_err(|end| end.error)
+        let (checked, routes) = self.settle(config)?;
+        Member::assemble(checked, routes).await.map_err(|end| end.error)
     }
 
     /// Checks a configuration against the parts, without any access to files.
@@ -97,15 +97,18 @@ impl Assembly {
     }
 
     /// Chooses the parts, and adapts the configuration to them.
-    pub(crate) fn settle(self, config: Config) -> Result<(Settled, Option<Routes>), BadConfig> {
+    pub(crate) fn settle(
+        self,
+        config: Config,
+    ) -> Result<(CheckedConfig, Option<Routes>), BadConfig> {
         check_front_ends(&config)?;
         let (config, mut chosen) = self.parts.settle(config)?;
-        crate::piloting::check(&config, &chosen)?;
+        crate::autopilot_tasks::check(&config, &chosen)?;
         if let Some(journal) = &config.cluster.journal {
             chosen.journal = Some(self.journals.connector(&journal.location)?);
         }
         let Self { routes, release, .. } = self;
-        Ok((Settled { config, chosen, release }, routes))
+        Ok((CheckedConfig { config, chosen, release }, routes))
     }
 }
 

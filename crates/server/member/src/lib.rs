@@ -32,19 +32,19 @@
 //! | `assembly`, `member`, `conversion` | what other programs use |
 //! | `start` | the effects of [`lifecycle::start`], which decides how a member starts |
 //! | `serving` | the servers, and the front ends that features choose |
-//! | `piloting` | joins the crate `autopilot` to a running member |
+//! | `autopilot_tasks` | joins the crate `autopilot` to a running member |
 //! | `plan` | makes the parts from the configuration |
-//! | `ask`, `security`, `failure` | questions to peers over HTTP; TLS; why a member ends |
+//! | `peer_client`, `security`, `failure` | questions to peers over HTTP; TLS; why a member ends |
 //! | `parts` | the available parts |
 
-mod ask;
 mod assembly;
+mod autopilot_tasks;
 mod conversion;
 mod failure;
 mod force;
 mod member;
 mod parts;
-mod piloting;
+mod peer_client;
 mod plan;
 mod program;
 mod root_password;

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use crate::failure::{End, Failure};
 use crate::force;
-use crate::plan::{Plan, Settled};
+use crate::plan::{CheckedConfig, Plan};
 use crate::serving::{Addresses, Routes, Servers, log_lines};
 use crate::start::{self, Running};
 use crate::{root_password, timelines};
@@ -31,20 +31,23 @@ pub struct Member {
 }
 
 impl Member {
-    pub(crate) async fn assemble(settled: Settled, routes: Option<Routes>) -> Result<Self, End> {
-        let (addresses, peers) = Addresses::bind(&settled.config).await?;
-        let root_password = root_password::read(&settled.config)?;
+    pub(crate) async fn assemble(
+        checked: CheckedConfig,
+        routes: Option<Routes>,
+    ) -> Result<Self, End> {
+        let (addresses, peers) = Addresses::bind(&checked.config).await?;
+        let root_password = root_password::read(&checked.config)?;
         if let Some(directory) =
-            settled.config.cluster.autopilot.machine_dir.clone().map(MachineDir)
+            checked.config.cluster.autopilot.machine_dir.clone().map(MachineDir)
         {
             for line in settings::ignored_lines(&directory) {
                 warn!("reason" = line, "a setting has no effect");
             }
-            if let Err(error) = certificates::renew_if_due(&directory, &settled.config).await {
+            if let Err(error) = certificates::renew_if_due(&directory, &checked.config).await {
                 warn!("error" = %error, "starting with certificates that are due for renewal");
             }
         }
-        let plan = Arc::new(Plan::new(settled)?);
+        let plan = Arc::new(Plan::new(checked)?);
         Box::pin(timelines::check_start(&plan)).await?;
         if plan.config.cluster.force_new && plan.config.cluster.autopilot.is_on {
             let connector = plan.reach().connector;
@@ -76,7 +79,7 @@ impl Member {
         if let Some(password) = root_password {
             Box::pin(root_password::enable_auth(&running.handle, api, &password)).await;
         }
-        running.piloting.joined(&running.handle, &plan, api);
+        running.autopilot_tasks.joined(&running.handle, &plan, api);
         log_lines::joined(&plan, &running.handle);
         servers.show(lifecycle.wait());
         log_lines::serving_clients(&plan.config);
@@ -148,7 +151,7 @@ impl Member {
             );
         };
         closing("closing etcd server");
-        running.piloting.end().await;
+        running.autopilot_tasks.end().await;
         // Requests in progress need the member, so the clients' server ends first. The member needs
         // its peers to complete them, so the peers' server ends after it.
         servers.end_clients().await;

@@ -28,15 +28,15 @@ use tracing::{info, warn};
 use transport::{Peer, Sink, Transport};
 use units::NodeId;
 
-use crate::ask::Reach;
 use crate::failure::Failure;
 use crate::force;
 use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, TransportSite};
+use crate::peer_client::Reach;
 use crate::security::Security;
 
 /// The configuration and the chosen parts of a member, after all checks.
 #[derive(Clone)]
-pub(crate) struct Settled {
+pub(crate) struct CheckedConfig {
     pub(crate) config: Config,
     pub(crate) chosen: ChosenParts,
     pub(crate) release: &'static str,
@@ -55,7 +55,7 @@ pub(crate) struct Plan {
 }
 
 /// The engine and log with which a member starts.
-pub(crate) struct Begun {
+pub(crate) struct OpenedStorage {
     pub(crate) engine: Engine,
     pub(crate) log: Opened,
     /// The other members, if its own state does not know them yet.
@@ -121,7 +121,7 @@ pub(crate) struct AmongPeers {
 }
 
 /// What the member serves for its transport.
-pub(crate) struct Carried {
+pub(crate) struct PeerServices {
     /// Routes on the peer port, beside its other paths.
     pub(crate) served: Router,
     /// Connections that the transport accepts itself. They are served like those to the peer port.
@@ -132,7 +132,9 @@ pub(crate) struct Carried {
 
 impl Plan {
     /// Checks the files for TLS, and makes the missing certificates.
-    pub(crate) fn new(Settled { mut config, chosen, release }: Settled) -> Result<Self, Error> {
+    pub(crate) fn new(
+        CheckedConfig { mut config, chosen, release }: CheckedConfig,
+    ) -> Result<Self, Error> {
         let force_token = force::settle(&mut config, &chosen.stores)?;
         let security = Security::open(&config, &*chosen.transport)?;
         let data = DataDir::at(&config.site(), &chosen.stores);
@@ -374,13 +376,13 @@ impl Plan {
     /// on a thread of the member's runtime that may block.
     pub(crate) fn start(
         &self,
-        begun: Begun,
+        storage: OpenedStorage,
         among_peers: AmongPeers,
         distrusts_peers: bool,
-    ) -> Result<(Handle, Carried), Failure> {
-        let Begun { engine: (backend, space), log, peers, is_restarted } = begun;
+    ) -> Result<(Handle, PeerServices), Failure> {
+        let OpenedStorage { engine: (backend, space), log, peers, is_restarted } = storage;
         let inbox = Arc::new(Inbox::default());
-        let (transport, carried) =
+        let (transport, peer_services) =
             self.transport(log.identity, among_peers, Arc::clone(&inbox) as _)?;
         let (consensus, cluster) = (self.chosen.consensus.clone(), log.identity.cluster);
         let consensus: MakeConsensus =
@@ -442,7 +444,7 @@ impl Plan {
         if force_new_cluster {
             force::log_finished(&handle, former_commit);
         }
-        Ok((handle, carried))
+        Ok((handle, peer_services))
     }
 
     fn journaling(&self) -> Option<Journaling> {
@@ -460,11 +462,11 @@ impl Plan {
         identity: Identity,
         among_peers: AmongPeers,
         sink: Arc<dyn Sink>,
-    ) -> Result<(Arc<dyn Transport>, Carried), Error> {
+    ) -> Result<(Arc<dyn Transport>, PeerServices), Error> {
         let carrier = self.chosen.transport.start(self.transport_site(identity, among_peers), sink);
         let Carrier { transport, served, visitors } =
             carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;
-        Ok((transport, Carried { served, visitors, for_guests: None }))
+        Ok((transport, PeerServices { served, visitors, for_guests: None }))
     }
 
     fn transport_site(&self, identity: Identity, among_peers: AmongPeers) -> TransportSite {

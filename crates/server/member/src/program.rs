@@ -25,7 +25,7 @@ use tracing::{Dispatch, Level, error, info, warn};
 
 use self::log::{Log, last_word};
 use crate::failure::End;
-use crate::plan::Settled;
+use crate::plan::CheckedConfig;
 use crate::serving::Routes;
 use crate::{Assembly, Member};
 
@@ -87,7 +87,7 @@ pub fn run_of(
             // A part that is not available is reported like an invalid flag.
             Ok((log, assembly.settle(config)?))
         });
-    let (log, (settled, routes)) = match configured {
+    let (log, (checked, routes)) = match configured {
         Ok(configured) => configured,
         Err(Error::Config(error @ BadConfig::LogLevel(_))) => {
             eprintln!("panic: {error}");
@@ -104,8 +104,8 @@ pub fn run_of(
     // A program that embeds members may have installed a log. That log is used then.
     drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
     info!("args" = ?without_secrets(&arguments), "Running: ");
-    remark(&settings, &settled.config);
-    serve(settled, routes, notify.as_deref())
+    remark(&settings, &checked.config);
+    serve(checked, routes, notify.as_deref())
         .map_or_else(|end| go_on(end, &log), |()| ExitCode::SUCCESS)
 }
 
@@ -255,7 +255,11 @@ fn remark(settings: &Settings, config: &Config) {
     settings.warn(config);
 }
 
-fn serve(settled: Settled, mut routes: Option<Routes>, notify: Option<&str>) -> Result<(), End> {
+fn serve(
+    checked: CheckedConfig,
+    mut routes: Option<Routes>,
+    notify: Option<&str>,
+) -> Result<(), End> {
     // Routes can be made only once.
     let can_start_again = routes.is_none();
     runtime()?.block_on(async {
@@ -263,7 +267,7 @@ fn serve(settled: Settled, mut routes: Option<Routes>, notify: Option<&str>) -> 
         let mut told_to_stop = pin!(stop_signal()?);
         loop {
             let member = tokio::select! {
-                member = Member::assemble(settled.clone(), routes.take()) => member?,
+                member = Member::assemble(checked.clone(), routes.take()) => member?,
                 // The member serves no clients yet, so it can end at once.
                 () = &mut told_to_stop => return Ok(()),
             };

@@ -29,8 +29,8 @@ use urls::Urls;
 use self::diagnostics::Diagnostics;
 use self::front_ends::ClientPort;
 use self::waiting::Waiting;
-use crate::piloting::Piloting;
-use crate::plan::{AmongPeers, Carried, Plan};
+use crate::autopilot_tasks::AutopilotTasks;
+use crate::plan::{AmongPeers, PeerServices, Plan};
 
 /// Creates the additional routes from the member's handle.
 pub(crate) type Routes = Box<dyn FnOnce(&Handle) -> Router + Send>;
@@ -108,15 +108,20 @@ impl Servers {
     /// Makes the API of a running member, and serves the peer URLs and the metrics URLs.
     pub(crate) fn serve_peers(
         &mut self,
-        (handle, piloting): (&Handle, &Piloting),
-        (peers, mut carried, workers): (Bound, Carried, Workers),
+        (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
+        (peers, mut peer_services, workers): (Bound, PeerServices, Workers),
         plan: &Plan,
     ) -> Result<Api, Error> {
         let (logins, routes) = self.unused.get_mut().take().expect("the API is made once");
         let waiting = self.waiting.as_ref().expect("the servers run");
         let channels = (self.clients[0].0.stop.subscribe(), waiting.watch());
-        let (api, port) =
-            member_api::api_of((handle, piloting), plan, logins, &self.diagnostics, channels);
+        let (api, port) = member_api::api_of(
+            (handle, autopilot_tasks),
+            plan,
+            logins,
+            &self.diagnostics,
+            channels,
+        );
         let port = port.with_router(routes.map_or_else(Router::new, |make| make(handle)));
         let offers: &[ServedRequests] = match self.clients.len() {
             1 => &[ServedRequests::All],
@@ -125,10 +130,11 @@ impl Servers {
         for ((_, service), offer) in self.clients.iter().zip(offers) {
             service.get_or_init(|| port.offering(*offer));
         }
-        carried.served = carried.served.merge(api.peers()).merge(presence::pages(&piloting.pilot));
+        peer_services.served =
+            peer_services.served.merge(api.peers()).merge(presence::pages(&autopilot_tasks.pilot));
         let machine_dir = plan.config.cluster.autopilot.machine_dir.as_ref();
-        carried.for_guests = machine_dir.map(|_| enrolment::pages(&piloting.pilot));
-        self.peers = Some(serve_peers(peers, carried, workers, plan)?);
+        peer_services.for_guests = machine_dir.map(|_| enrolment::pages(&autopilot_tasks.pilot));
+        self.peers = Some(serve_peers(peers, peer_services, workers, plan)?);
         if let Some((_, pages)) = &self.checks {
             pages.get_or_init(|| api.checks());
             for url in plan.config.listen_metrics_urls.iter().flat_map(Urls::iter) {
@@ -181,12 +187,12 @@ pub(crate) fn among_peers(peers: &mut Bound) -> Result<(Workers, AmongPeers), Er
 /// Serves the peer URLs.
 pub(crate) fn serve_peers(
     peers: Bound,
-    carried: Carried,
+    peer_services: PeerServices,
     workers: Workers,
     plan: &Plan,
 ) -> Result<Serving, Error> {
     let stop = watch::Sender::new(false);
-    let Carried { served, visitors, for_guests } = carried;
+    let PeerServices { served, visitors, for_guests } = peer_services;
     let (routes, options) = with_guests(served, for_guests, plan.security.peers.clone());
     let serving = peers.listen()?.and(visitors).serve(
         routes,

@@ -2,14 +2,14 @@
 //! That machine makes all decisions; its module `start` has a table of them.
 
 mod adoption;
+mod autopilot_effects;
 mod bootstrap;
-mod canvassing;
+mod bootstrap_check;
 mod corruption;
 mod discovery;
+mod early_peer_port;
 mod files;
 mod journal;
-mod notice;
-mod oversight;
 mod refusals;
 mod repair;
 mod running;
@@ -26,11 +26,11 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use self::adoption::Conversion;
+use self::early_peer_port::PeerPort;
 use self::files::Files;
-use self::notice::PeerPort;
 pub(crate) use self::running::Running;
-use crate::ask::{self, Expected};
 use crate::failure::{End, Failure};
+use crate::peer_client::{self, Expected};
 use crate::plan::{Plan, blocking};
 use crate::serving::{Servers, log_lines};
 
@@ -131,7 +131,9 @@ impl Start<'_> {
             Effect::Pause(span) => sleep(span).await,
             Effect::Probe(members, cluster) => {
                 let expected = cluster.map_or_else(|| Expected::one_of(&members), Expected::Id);
-                return Ok(Event::Probed(ask::programs(members, &expected, &plan.reach()).await));
+                return Ok(Event::Probed(
+                    peer_client::programs(members, &expected, &plan.reach()).await,
+                ));
             }
             Effect::BeginConversion if plan.config.cluster.autopilot.machine_dir.is_some() => {
                 return Err(Error::Bootstrap(LOSES_REGISTRY.into()).into());
@@ -141,8 +143,8 @@ impl Start<'_> {
                 self.conversion = conversion;
                 return Ok(event);
             }
-            Effect::Announce(notice) => {
-                self.peer_port.announce(notice, plan.security.peers.as_ref())?;
+            Effect::Announce(status) => {
+                self.peer_port.announce(status, plan.security.peers.as_ref())?;
             }
             Effect::Convert(others) => {
                 self.conversion.take().expect("it has begun").complete(others).await?;
@@ -151,12 +153,12 @@ impl Start<'_> {
                 repair::run(plan, self.peer_port.take().await?).await?;
                 self.is_repaired = true;
             }
-            Effect::Canvass(_)
+            Effect::FindCluster(_)
             | Effect::Enlist(_)
             | Effect::ListBackups
             | Effect::Draw(_)
             | Effect::Restore(_) => {
-                return Ok(canvassing::carry_out(plan, &mut self.peer_port, effect).await?);
+                return Ok(autopilot_effects::carry_out(plan, &mut self.peer_port, effect).await?);
             }
             Effect::Discover => {
                 self.discovered = discovery::discover(plan).await?;
@@ -164,7 +166,7 @@ impl Start<'_> {
             }
             Effect::AskMembers => {
                 let urls = bootstrap::other_urls(&self.discovered);
-                return Ok(Event::Listed(ask::membership(&urls, &plan.reach()).await));
+                return Ok(Event::Listed(peer_client::membership(&urls, &plan.reach()).await));
             }
             Effect::Match(known) => return Ok(bootstrap::compare(&self.discovered, known).await),
             Effect::ReadHead => return Ok(journal::read_head(plan).await?),
@@ -172,8 +174,8 @@ impl Start<'_> {
             Effect::Run { peers, is_restarted, distrusts } => {
                 let take =
                     move |files: &mut Files, plan: &Plan| files.begin(plan, &peers, is_restarted);
-                let (begun, port) = (self.with_files(take).await?, self.peer_port.take().await?);
-                let running = Running::start(plan, begun, port, distrusts).await?;
+                let (storage, port) = (self.with_files(take).await?, self.peer_port.take().await?);
+                let running = Running::start(plan, storage, port, distrusts).await?;
                 return Ok(self.adopt(running));
             }
             Effect::Leave => return Err(Failure::Stopped(StopReason::Removed)),

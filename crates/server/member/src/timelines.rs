@@ -13,8 +13,8 @@ use recovery::fencing::{SuccessorFound, TimelineRecord, TimelineReport, accepts_
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use crate::ask;
 use crate::force;
+use crate::peer_client;
 use crate::plan::{Plan, blocking};
 
 /// How often a member with a leader looks for other timelines. Alerts are evaluated less often.
@@ -168,7 +168,9 @@ async fn find_conflicts(
 
 async fn dial(plan: &Plan, urls: Vec<String>) -> Vec<(String, TimelineReport)> {
     let reach = &plan.reach();
-    let ask = |url: String| async move { ask::timeline_at(&url, reach).await.map(|it| (url, it)) };
+    let ask = |url: String| async move {
+        peer_client::timeline_at(&url, reach).await.map(|it| (url, it))
+    };
     join_all(BTreeSet::from_iter(urls).into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 

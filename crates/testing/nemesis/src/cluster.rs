@@ -198,7 +198,7 @@ impl Cluster {
             self.supervise_all();
             let leader = self.try_ask(&command).inspect_err(|_| thread::sleep(RETRY_PAUSE))?;
             if self.setup.kind == Kind::Autopilot {
-                self.check_steered(self.setup.voters)
+                self.check_reconciled(self.setup.voters)
                     .inspect_err(|_| thread::sleep(RETRY_PAUSE))?;
             }
             let leader = self.machines.iter().position(|machine| machine.client_url == leader);
@@ -207,7 +207,7 @@ impl Cluster {
     }
 
     /// Checks that the autopilot has reached this many voters, and has nothing left to do.
-    pub(crate) fn check_steered(&mut self, voters: usize) -> Result<(), String> {
+    pub(crate) fn check_reconciled(&mut self, voters: usize) -> Result<(), String> {
         let status = self.etcdctl(&self.members(), "autopilot status -w json")?;
         let status = AutopilotStatus(serde_json::from_str(&status).expect("the status is JSON"));
         status.assign(&mut self.machines, voters)

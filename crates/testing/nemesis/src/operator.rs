@@ -223,7 +223,7 @@ impl Procedure {
             Drain => request(cluster, &format!("member drain m{at}"))?,
             EndDrain => request(cluster, &format!("member drain m{at} --undo"))?,
             SetVoters(count) => request(cluster, &format!("autopilot set --voters={count}"))?,
-            AwaitVoters(count) => cluster.check_steered(count)?,
+            AwaitVoters(count) => cluster.check_reconciled(count)?,
             WriteCertificate => write(format!("m{at}.pem"), &certificate().certificate),
             WriteKey => write(format!("m{at}-key.pem"), &certificate().key),
             CheckCertificate => {

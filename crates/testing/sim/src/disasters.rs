@@ -17,7 +17,7 @@ mod target;
 
 use std::collections::BTreeSet;
 
-use lifecycle::canvass::{Canvass, ClusterReport, Presence};
+use lifecycle::discovery::{ClusterReport, DiscoveryRound, Presence};
 use raftlog::Identity;
 use recovery::fencing::{TimelineRecord, TimelineReport, accepts_removal};
 use recovery::force::{ForceDecision, ForceRequest};
@@ -242,7 +242,7 @@ impl DisasterRun<'_> {
                 ..ClusterReport::default()
             };
             let answers = vec![(peer.to_string(), Ok(Presence::Running(report)))];
-            let round = Canvass {
+            let round = DiscoveryRound {
                 urls: Vec::new(),
                 timeline: own.timeline.clone(),
                 founders: Vec::new(),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use lifecycle::canvass::{Canvass, ClusterReport, Holding, Presence};
+use lifecycle::discovery::{ClusterReport, DataDirState, DiscoveryRound, Presence};
 use lifecycle::{
     Aside, Cause, Contents, Directory, Effect, Event, Flags, Lifecycle, LogSummary, MemberView,
     Next, Origin, RepairNote, StopReason,
@@ -278,7 +278,9 @@ impl Fleet<'_> {
             Effect::Identify => return Ok(Event::Identified(files.summary().identity)),
             Effect::Open => return Ok(Event::Opened(files.summary())),
             Effect::OpenEngine => return Ok(Event::EngineOpened(files.last().index)),
-            Effect::Canvass(holding) => return Ok(Event::Canvassed(self.canvass(at, holding))),
+            Effect::FindCluster(dir_state) => {
+                return Ok(Event::RoundFinished(self.discover(at, dir_state)));
+            }
             Effect::Enlist(_) => return Ok(self.enlist(at)),
             Effect::ListBackups => return Ok(Event::BackupsListed(self.has_backups)),
             Effect::Probe(..) => return Ok(Event::Probed(Vec::new())),
@@ -307,11 +309,11 @@ impl Fleet<'_> {
         Ok(Event::Done)
     }
 
-    fn canvass(&mut self, at: usize, holding: Holding) -> Canvass {
+    fn discover(&mut self, at: usize, dir_state: DataDirState) -> DiscoveryRound {
         let count = if at < self.founders || self.spares_know_founders { self.founders } else { 0 };
         let founders: Vec<_> = (0..count).map(|founder| founder.to_string()).collect();
         let machine = &mut self.machines[at];
-        machine.shown = Some(if holding == Holding::Nothing && !machine.has_former_data {
+        machine.shown = Some(if dir_state == DataDirState::Nothing && !machine.has_former_data {
             Presence::Empty { member: member_at(at), founders: founders.clone() }
         } else {
             Presence::Occupied("has data".into())
@@ -320,7 +322,7 @@ impl Fleet<'_> {
             let presence = self.presence(other).filter(|_| self.reaches(at, other));
             (other.to_string(), presence.ok_or_else(|| "timed out".into()))
         });
-        Canvass {
+        DiscoveryRound {
             urls: vec![at.to_string()],
             timeline: Timeline::default(),
             founders,

@@ -40,7 +40,7 @@
 //! quorum (`checks/histories.rs`). Some of these runs end with a failover that loses acknowledged
 //! entries (`world/settling.rs`). They have no users and no upkeep.
 //!
-//! With [`Options::autopilot`], the leader chooses the voters (`world/steering.rs`). An operator
+//! With [`Options::autopilot`], the leader chooses the voters (`world/reconciler.rs`). An operator
 //! only provides machines and states wishes (`nemesis/autopilot.rs`). The members of a world have
 //! fixed IDs, so each such run also plays the autopilot's starts in a simpler model (`fleet.rs`).
 //! Each run also plays restores, forced clusters and backups in such a model (`disasters.rs`).

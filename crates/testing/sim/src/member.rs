@@ -13,8 +13,8 @@ use ::upkeep::OfflineRepair;
 use bytes::Bytes;
 use consensus::{JournalEffect, Misfit};
 use lifecycle::Lifecycle;
+use lifecycle::bootstrap_check::BootstrapCheck;
 use lifecycle::checkpoints::Checkpointing;
-use lifecycle::oversight::Oversight;
 use lifecycle::registration::Registration;
 use node::Lane;
 use raftlog::{Identity, LogReader, Marker, Opened};
@@ -63,7 +63,7 @@ pub(crate) struct Member {
     pub(crate) offline: Option<Offline>,
     /// The machines that its last start has created.
     pub(crate) lifecycle: Option<Lifecycle>,
-    pub(crate) oversight: Option<Oversight>,
+    pub(crate) bootstrap_check: Option<BootstrapCheck>,
     pub(crate) registration: Option<Registration>,
     pub(crate) checkpointing: Option<Checkpointing>,
     /// The first member that has used its disks. Only with a journal is that another one.
@@ -189,7 +189,7 @@ impl Member {
             running: None,
             offline: None,
             lifecycle: None,
-            oversight: None,
+            bootstrap_check: None,
             registration: None,
             checkpointing: None,
             place: id,

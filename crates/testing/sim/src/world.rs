@@ -12,11 +12,11 @@ mod migration;
 mod offline;
 mod pending;
 mod programs;
+mod reconciler;
 mod registering;
 mod run;
 mod settling;
 mod starts;
-mod steering;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -149,8 +149,8 @@ pub(crate) enum MemberEvent {
     /// The result of a call to the journal arrives, with the checkpoint that the call has read.
     Journal(Box<(JournalEvent, Option<Checkpoint>)>),
     Node(Box<Event>),
-    /// An effect of the member's oversight has ended.
-    Overseen(Box<lifecycle::oversight::Effect>),
+    /// An effect of the member's bootstrap check has ended.
+    BootstrapEffectDone(Box<lifecycle::bootstrap_check::Effect>),
     /// A member with a journal may write a key without a client.
     OwnWrite,
     ReadChanges(ReadRequest),

@@ -42,7 +42,7 @@ pub(crate) struct Envelope {
 
 /// Decodes a message of a stream or of the pipeline.
 pub(crate) fn decode(bytes: Bytes) -> Result<Message, &'static str> {
-    survey(&bytes)?;
+    check_before_decoding(&bytes)?;
     Message::decode(bytes).map_err(|_| MALFORMED)
 }
 
@@ -117,7 +117,7 @@ fn lane_of(kind: MessageType) -> Option<Lane> {
 
 /// Checks the nested messages before they are decoded, because they can take far more memory than
 /// their encoding.
-fn survey(mut rest: &[u8]) -> Result<(), &'static str> {
+fn check_before_decoding(mut rest: &[u8]) -> Result<(), &'static str> {
     let (mut entries, mut snapshot_bytes) = (0, 0);
     while !rest.is_empty() {
         let before = rest.len();

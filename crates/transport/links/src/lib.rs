@@ -46,11 +46,11 @@ mod peers;
 mod presence;
 mod question;
 mod queue;
+mod refused_peers;
 mod remote;
 mod snapshot;
 #[cfg(feature = "suite")]
 pub mod suite;
-mod verdicts;
 
 pub use self::inbound::ConnectionSource;
 pub use self::introduction::{Introduction, Refusal, lane_name};

@@ -12,8 +12,8 @@ use transport::{CallError, CallTicket, Lane, Peer, Sink, Source, Traffic};
 use units::NodeId;
 
 use crate::question::Asked;
+use crate::refused_peers::RefusedPeers;
 use crate::snapshot::{self, OutgoingSnapshot};
-use crate::verdicts::Verdicts;
 use crate::{
     ConnectionSource, InboundLink, Introduction, Meters, Options, Outgoing, PeerLink, Refusal,
     Remote,
@@ -49,7 +49,7 @@ pub struct Peers<D: Dialer> {
     local: Arc<LocalMember<D>>,
     begin: Begin<D>,
     table: RwLock<Table<D>>,
-    verdicts: Mutex<Verdicts>,
+    refused_peers: Mutex<RefusedPeers>,
 }
 
 /// Starts the tasks that keep a new peer connected.
@@ -89,7 +89,7 @@ impl<D: Dialer> Peers<D> {
             local: Arc::new(local),
             begin: Box::new(begin),
             table: RwLock::new(table),
-            verdicts: Mutex::default(),
+            refused_peers: Mutex::default(),
         }
     }
 
@@ -235,7 +235,7 @@ impl<D: Dialer> Peers<D> {
     pub fn admit(&self, caller: &Introduction) -> Result<(), Refusal> {
         let verdict = self.refusal(caller);
         // Each change is logged once, because a refused peer retries and would fill the log.
-        let is_news = self.verdicts.lock().is_news(caller, verdict);
+        let is_news = self.refused_peers.lock().is_news(caller, verdict);
         if let (Err(refusal), true) = (verdict, is_news) {
             warn!(
                 "local-member-id" = %self.local.options.id,

@@ -240,7 +240,7 @@ impl<D: Dialer> IncomingSnapshots<D> {
     where
         N: AsyncFnMut() -> Result<Option<Piece>, UnreadableSnapshot> + Send + 'static,
     {
-        let turn = self.turn(from)?;
+        let permit = self.permit(from)?;
         let local = Arc::clone(&self.local);
         let taken = self.local.runtime.spawn_blocking(move || {
             // The turn ends with this thread. The thread continues if the peer disconnects and the
@@ -249,7 +249,7 @@ impl<D: Dialer> IncomingSnapshots<D> {
             if taken.is_err() {
                 local.meters.of(from).broken();
             }
-            drop(turn);
+            drop(permit);
             taken
         });
         taken.await.unwrap_or_else(|error| Err(UnreadableSnapshot(error.to_string())))
@@ -272,14 +272,14 @@ impl<D: Dialer> IncomingSnapshots<D> {
         self.receive(from, next).await
     }
 
-    fn turn(&self, peer: NodeId) -> Result<Turn, UnreadableSnapshot> {
+    fn permit(&self, peer: NodeId) -> Result<SnapshotPermit, UnreadableSnapshot> {
         let mut from = self.from.lock();
         if from.len() == ARRIVALS_MAX || !from.insert(peer) {
             return Err(UnreadableSnapshot(format!(
                 "already receiving a snapshot from this peer, or {ARRIVALS_MAX} from other peers"
             )));
         }
-        Ok(Turn { from: Arc::clone(&self.from), peer })
+        Ok(SnapshotPermit { from: Arc::clone(&self.from), peer })
     }
 }
 
@@ -359,12 +359,12 @@ where
 }
 
 /// Permission to send this member a snapshot. Dropping it lets the peer send another one.
-struct Turn {
+struct SnapshotPermit {
     from: Arc<Mutex<BTreeSet<NodeId>>>,
     peer: NodeId,
 }
 
-impl Drop for Turn {
+impl Drop for SnapshotPermit {
     fn drop(&mut self) {
         self.from.lock().remove(&self.peer);
     }

@@ -9,7 +9,7 @@
 
 mod kv;
 mod lease;
-mod turns;
+mod lock_contention;
 mod watch;
 
 use std::env;
@@ -34,7 +34,7 @@ async fn main() {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => try_features().await,
         ["turns", lock, worker, turns] => {
-            turns::take_turns(lock, worker, turns.parse().expect("a number")).await;
+            lock_contention::take_turns(lock, worker, turns.parse().expect("a number")).await;
         }
         _ => panic!("unknown arguments {arguments:?}"),
     }

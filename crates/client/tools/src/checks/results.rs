@@ -35,7 +35,7 @@ pub struct FailedPuts {
 /// The figures of a load with a fixed rate. Its text is the report of etcd's `check perf`.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub struct Verdict {
+pub struct PerfResult {
     /// The requested puts per second.
     pub rate: u32,
     /// The successful puts per second.
@@ -77,9 +77,9 @@ impl Results {
     }
 
     /// The verdict on a load of `rate` puts per second.
-    pub fn verdict(&self, rate: u32) -> Verdict {
+    pub fn verdict(&self, rate: u32) -> PerfResult {
         let mean = |sum: f64| sum / f64::from(self.successes.max(1));
-        Verdict {
+        PerfResult {
             rate,
             throughput: f64::from(self.successes) / self.took.as_secs_f64(),
             slowest_s: self.slowest,
@@ -89,7 +89,7 @@ impl Results {
     }
 }
 
-impl Verdict {
+impl PerfResult {
     /// Whether no put has failed, and all figures are within etcd's limits.
     pub fn has_passed(&self) -> bool {
         self.failed.is_none() && self.is_fast() && self.is_prompt() && self.is_steady()
@@ -115,7 +115,7 @@ impl fmt::Display for FailedPuts {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for PerfResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(failed) = &self.failed {
             writeln!(f, "{failed}")?;

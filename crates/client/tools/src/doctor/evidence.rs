@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proto::autopilotpb::TimelineStatus;
 use recovery::Timeline;
 
-use super::survey::{Member, MemberId, Survey};
+use super::member_states::{Member, MemberId, Survey};
 
 /// Settings by the names of their flags, without dashes in front.
 pub(super) type Flags = BTreeMap<String, String>;

@@ -15,13 +15,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::access::{Access, in_words, unix_ms};
 use super::evidence::{Certificates, Evidence, Flags, Hashed, parse_flags};
+use super::member_states::{Implementation, Member, MemberId, MemberState, Survey, survey};
 use super::options::DoctorOptions;
 use super::report::Report;
-use super::survey::{Implementation, Member, MemberId, MemberState, Survey, survey};
 use super::{keyspace, rules};
+use crate::member_queries::AuthProbe;
 use crate::page;
 use crate::shell::addressed;
-use crate::survey::AuthProbe;
 
 /// The default port of `https`.
 const HTTPS_PORT: u16 = 443;

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::access::{Access, in_words};
 use super::evidence::PrefixSize;
-use super::survey::Survey;
+use super::member_states::Survey;
 use crate::inspect::{
     Accuracy, Content, Entry, Monitor, ReadError, TopError, TopOptions, UsageOptions, View, escape,
     usage,

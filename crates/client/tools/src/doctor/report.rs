@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-use super::survey::{Member, Survey};
+use super::member_states::{Member, Survey};
 
 /// The result of an examination.
 #[derive(Clone, Debug, Default, Serialize)]

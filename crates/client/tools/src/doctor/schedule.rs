@@ -1,7 +1,7 @@
 //! The backups that members save by themselves, as their metrics show them.
 
+use super::member_states::Survey;
 use super::metrics::Metrics;
-use super::survey::Survey;
 
 /// The time that one backup may take if no attempt has failed. It covers a full one of gigabytes.
 const SAVING_S: f64 = 600.0;

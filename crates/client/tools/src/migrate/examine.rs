@@ -8,11 +8,11 @@ use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use serde_json::Value;
 
 use super::findings::{Facts, Finding, MemberFacts, Severity, V2Keys, findings};
+use super::inventory::{ClusterInventory, InventoryEntry, MigrateError, MigrateOptions, Program};
 use super::progress::Progress;
-use super::survey::{MigrateError, MigrateOptions, Program, Survey, Surveyed};
+use crate::member_queries::AuthProbe;
 use crate::page;
 use crate::shell::addressed;
-use crate::survey::AuthProbe;
 
 /// Examines a running cluster, and says what to mend before its members are replaced. Some of them
 /// may run etcdd already.
@@ -24,26 +24,26 @@ pub async fn check(
     client: &Client,
     options: &MigrateOptions,
 ) -> Result<Vec<Finding>, MigrateError> {
-    let mut survey = Survey::take(client, options).await?;
-    survey.find_etcdd().await?;
-    let members = join_all(survey.members.iter().map(|member| examine(member, options))).await;
+    let mut inventory = ClusterInventory::take(client, options).await?;
+    inventory.find_etcdd().await?;
+    let members = join_all(inventory.members.iter().map(|member| examine(member, options))).await;
     let in_words = |error: Error| error.to_string();
-    let has_auth = auth_probe(&survey).ask(client).await.map_err(in_words);
+    let has_auth = auth_probe(&inventory).ask(client).await.map_err(in_words);
     // With authentication, etcd 3.4 is a problem anyway.
     let has_users_of_3_4 =
-        if has_auth == Ok(false) { has_users_of_3_4(client, &survey).await } else { Ok(false) };
-    let progress = Progress::of(&survey).await?;
+        if has_auth == Ok(false) { has_users_of_3_4(client, &inventory).await } else { Ok(false) };
+    let progress = Progress::of(&inventory).await?;
     let mut found = findings(&Facts {
         members,
         differences: comparison(progress),
         has_auth,
         has_users_of_3_4: has_users_of_3_4.map_err(in_words),
-        is_downgrading: is_downgrading(&survey).await.map_err(in_words),
+        is_downgrading: is_downgrading(&inventory).await.map_err(in_words),
         free_bytes: options.free_bytes,
         kept_free_bytes: options.kept_free_bytes,
     });
     for finding in found.iter_mut().filter(|finding| finding.severity == Severity::Problem) {
-        finding.text = addressed(&finding.text, &survey.flags);
+        finding.text = addressed(&finding.text, &inventory.flags);
     }
     Ok(found)
 }
@@ -58,7 +58,7 @@ fn comparison(progress: Progress) -> Vec<String> {
     advised.chain(uncompared).collect()
 }
 
-async fn examine(member: &Surveyed, options: &MigrateOptions) -> MemberFacts {
+async fn examine(member: &InventoryEntry, options: &MigrateOptions) -> MemberFacts {
     let may_serve_v2 = member.program.release().is_some_and(|release| release < [3, 6, 0]);
     let v2 = match member.contact.as_ref().filter(|_| may_serve_v2) {
         None => V2Keys::Impossible,
@@ -108,26 +108,26 @@ fn depth(node: &Value) -> usize {
     node["nodes"].as_array().into_iter().flatten().map(|below| 1 + depth(below)).max().unwrap_or(0)
 }
 
-fn auth_probe(survey: &Survey) -> AuthProbe {
-    let knows_status = |member: &Surveyed| {
+fn auth_probe(inventory: &ClusterInventory) -> AuthProbe {
+    let knows_status = |member: &InventoryEntry| {
         member.program == Program::Etcdd || member.program.release() >= Some([3, 5, 0])
     };
-    if survey.members.iter().all(knows_status) { AuthProbe::Status } else { AuthProbe::Login }
+    if inventory.members.iter().all(knows_status) { AuthProbe::Status } else { AuthProbe::Login }
 }
 
-async fn has_users_of_3_4(client: &Client, survey: &Survey) -> Result<bool, Error> {
-    let runs_3_4 = |member: &Surveyed| matches!(member.program.release(), Some([3, 4, _]));
-    Ok(survey.members.iter().any(runs_3_4) && !client.users().await?.users.is_empty())
+async fn has_users_of_3_4(client: &Client, inventory: &ClusterInventory) -> Result<bool, Error> {
+    let runs_3_4 = |member: &InventoryEntry| matches!(member.program.release(), Some([3, 4, _]));
+    Ok(inventory.members.iter().any(runs_3_4) && !client.users().await?.users.is_empty())
 }
 
-async fn is_downgrading(survey: &Survey) -> Result<bool, Error> {
-    let mut downgrades = survey.contacts().filter_map(|one| one.status.downgrade_info.as_ref());
+async fn is_downgrading(inventory: &ClusterInventory) -> Result<bool, Error> {
+    let mut downgrades = inventory.contacts().filter_map(|one| one.status.downgrade_info.as_ref());
     if downgrades.any(|downgrade| downgrade.enabled) {
         return Ok(true);
     }
     // The status of 3.5 does not tell. It refuses to validate a downgrade while one is enabled, and
     // when one has lowered the cluster's version.
-    let mut voters = survey.contacts().filter(|contact| !contact.status.is_learner);
+    let mut voters = inventory.contacts().filter(|contact| !contact.status.is_learner);
     let Some(voter) = voters.find(|contact| contact.status.version.starts_with("3.5.")) else {
         return Ok(false);
     };

@@ -9,8 +9,8 @@ use proto::etcdserverpb::{Member, StatusResponse};
 use proto::{ApplyRule, V2_DEPTH_MAX};
 use urls::{Url, Urls};
 
-use super::survey::{Program, called};
-use crate::survey::{ONE_WAY_REMEDY, cannot_dial};
+use super::inventory::{Program, called};
+use crate::member_queries::{ONE_WAY_REMEDY, cannot_dial};
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,9 @@ use futures_util::future::join_all;
 use proto::migratepb::HashResponse;
 use tokio::time::sleep;
 
-use super::survey::{MigrateError, Program, Survey, Surveyed, is_out_of_service};
+use super::inventory::{
+    ClusterInventory, InventoryEntry, MigrateError, Program, is_out_of_service,
+};
 
 /// How often all members are asked. Compactions are minutes apart, so one repetition is usually
 /// enough.
@@ -23,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Hashes that can be compared.
 pub(super) struct Hashes {
     pub(super) revision: i64,
-    /// In the order of the survey's members. An error says why a member has no hash.
+    /// In the order of the inventory's members. An error says why a member has no hash.
     pub(super) of_members: Vec<Result<u32, String>>,
 }
 
@@ -38,15 +40,15 @@ struct Hashed {
 /// The answer of a member; `None` if there is no way to ask it.
 type Answer = Option<Result<Hashed, MigrateError>>;
 
-pub(super) async fn hashes(survey: &Survey) -> Result<Hashes, MigrateError> {
-    let serving = survey.contacts().filter(|contact| !is_out_of_service(contact));
+pub(super) async fn hashes(inventory: &ClusterInventory) -> Result<Hashes, MigrateError> {
+    let serving = inventory.contacts().filter(|contact| !is_out_of_service(contact));
     let headers = serving.filter_map(|contact| contact.status.header);
     let mut newest = headers.map(|header| header.revision).max().unwrap_or_default();
     for round in 0..ROUNDS_MAX {
         // If the newest revision is the compacted one, some releases of etcd refuse its number, and
         // others answer with a hash from before the compaction. All accept 0 for it.
         let asked = if round.is_multiple_of(2) { newest } else { 0 };
-        let asking = survey.members.iter().map(|member| patiently(survey, member, asked));
+        let asking = inventory.members.iter().map(|member| patiently(inventory, member, asked));
         let answers = join_all(asking).await;
         if let Some(revision) = common_revision(asked, &answers) {
             let of_members = answers.into_iter().map(|answer| match answer {
@@ -87,19 +89,19 @@ fn has_reason(error: &MigrateError, reason: Reason) -> bool {
 }
 
 /// Asks a member until it has reached the revision.
-async fn patiently(survey: &Survey, member: &Surveyed, revision: i64) -> Answer {
+async fn patiently(inventory: &ClusterInventory, member: &InventoryEntry, revision: i64) -> Answer {
     for _ in 1..ATTEMPTS_MAX {
-        match ask(survey, member, revision).await {
+        match ask(inventory, member, revision).await {
             Some(Err(error)) if has_reason(&error, Reason::FutureRevision) => sleep(PAUSE).await,
             answer => return answer,
         }
     }
-    ask(survey, member, revision).await
+    ask(inventory, member, revision).await
 }
 
 /// Learners refuse `HashKV`, and client URLs can be out of this program's reach. A member that runs
 /// etcdd then asks for the hash.
-async fn ask(survey: &Survey, member: &Surveyed, revision: i64) -> Answer {
+async fn ask(inventory: &ClusterInventory, member: &InventoryEntry, revision: i64) -> Answer {
     let id = member.listed.id;
     if member.contact.as_ref().is_some_and(is_out_of_service) {
         return None;
@@ -107,7 +109,7 @@ async fn ask(survey: &Survey, member: &Surveyed, revision: i64) -> Answer {
     if let Some(contact) = member.contact.as_ref().filter(|contact| !contact.status.is_learner) {
         return Some(directly(&contact.client, id, revision).await);
     }
-    let etcdd = survey.etcdd.as_ref().filter(|_| member.program != Program::Unreachable)?;
+    let etcdd = inventory.etcdd.as_ref().filter(|_| member.program != Program::Unreachable)?;
     let answer = etcdd.client.migrate_hash(id, revision).await.map_err(MigrateError::from);
     Some(answer.map(|HashResponse { hash, compacted, newest, .. }| Hashed {
         hash,

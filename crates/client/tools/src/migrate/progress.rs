@@ -3,8 +3,10 @@
 use client::Client;
 
 use super::hashes::hashes;
+use super::inventory::{
+    ClusterInventory, InventoryEntry, MigrateError, MigrateOptions, Program, called,
+};
 use super::state::{self, odd_ones};
-use super::survey::{MigrateError, MigrateOptions, Program, Survey, Surveyed, called};
 use crate::shell::addressed;
 
 /// The next step in a closed cluster. Scripts may wait for these words.
@@ -65,9 +67,9 @@ pub struct MemberProgress {
 /// If the members cannot be listed, if the user is not root, or if they have compacted different
 /// revisions for several seconds.
 pub async fn status(client: &Client, options: &MigrateOptions) -> Result<Progress, MigrateError> {
-    let mut survey = Survey::take(client, options).await?;
-    survey.find_etcdd().await?;
-    Progress::of(&survey).await
+    let mut inventory = ClusterInventory::take(client, options).await?;
+    inventory.find_etcdd().await?;
+    Progress::of(&inventory).await
 }
 
 impl Progress {
@@ -133,26 +135,26 @@ impl Progress {
         }
     }
 
-    pub(super) async fn of(survey: &Survey) -> Result<Self, MigrateError> {
-        let hashes = hashes(survey).await?;
-        let hashed = survey.members.iter().zip(&hashes.of_members);
+    pub(super) async fn of(inventory: &ClusterInventory) -> Result<Self, MigrateError> {
+        let hashes = hashes(inventory).await?;
+        let hashed = inventory.members.iter().zip(&hashes.of_members);
         let (hashed, values): (Vec<_>, Vec<u32>) =
             hashed.filter_map(|(member, hash)| Some((member, *hash.as_ref().ok()?))).unzip();
         let mut differences = odd_ones(&hashed, &values, "keys");
-        let mut problems: Vec<String> = survey.members.iter().flat_map(reported).collect();
+        let mut problems: Vec<String> = inventory.members.iter().flat_map(reported).collect();
         // Without a leader, no member can show that it is up to date.
-        if survey.contacts().all(|contact| contact.status.leader != 0) {
-            match state::differences(survey).await {
+        if inventory.contacts().all(|contact| contact.status.leader != 0) {
+            match state::differences(inventory).await {
                 Ok(found) => differences.extend(found),
                 Err(why) => problems.push(why),
             }
         }
-        let state = match (&survey.etcdd, &survey.open) {
-            (None, _) => open_version(survey).map_or(ClusterState::OnlyEtcd, ClusterState::Open),
+        let state = match (&inventory.etcdd, &inventory.open) {
+            (None, _) => open_version(inventory).map_or(ClusterState::OnlyEtcd, ClusterState::Open),
             (Some(_), Some(version)) => ClusterState::Open(version.clone()),
             (Some(_), None) => ClusterState::Closed,
         };
-        let members = survey.members.iter().zip(hashes.of_members).map(|(member, hash)| {
+        let members = inventory.members.iter().zip(hashes.of_members).map(|(member, hash)| {
             let id = member.listed.id;
             MemberProgress {
                 id,
@@ -163,7 +165,7 @@ impl Progress {
                 is_leader: member.contact.as_ref().is_some_and(|one| one.status.leader == id),
             }
         });
-        let (revision, flags) = (hashes.revision, survey.flags.clone());
+        let (revision, flags) = (hashes.revision, inventory.flags.clone());
         Ok(Self { state, revision, members: members.collect(), differences, problems, flags })
     }
 
@@ -194,7 +196,7 @@ impl Progress {
 }
 
 /// A sentence for each error in the status of a member.
-fn reported(member: &Surveyed) -> impl Iterator<Item = String> {
+fn reported(member: &InventoryEntry) -> impl Iterator<Item = String> {
     let errors = member.contact.iter().flat_map(|contact| &contact.status.errors);
     errors.map(|error| {
         let error = error.trim().replace(char::is_control, " ");
@@ -214,9 +216,10 @@ impl MemberProgress {
 }
 
 /// The version of the members that run etcd, if a member runs etcdd but is out of service.
-fn open_version(survey: &Survey) -> Option<String> {
-    survey.members.iter().find(|member| member.program == Program::Etcdd)?;
-    let [major, minor, _] = survey.members.iter().filter_map(|one| one.program.release()).min()?;
+fn open_version(inventory: &ClusterInventory) -> Option<String> {
+    inventory.members.iter().find(|member| member.program == Program::Etcdd)?;
+    let [major, minor, _] =
+        inventory.members.iter().filter_map(|one| one.program.release()).min()?;
     Some(format!("{major}.{minor}"))
 }
 

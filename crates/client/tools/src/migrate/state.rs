@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::{Client, Error, Get};
 use futures_util::future::{join_all, try_join_all};
 
-use super::survey::{Survey, Surveyed, called, is_out_of_service};
+use super::inventory::{ClusterInventory, InventoryEntry, called, is_out_of_service};
 
 /// How often users and roles are read while they differ. An administrator may be changing them.
 const ROUNDS_MAX: usize = 3;
@@ -37,15 +37,15 @@ type Permission = (Vec<u8>, Vec<u8>, i32);
 /// # Errors
 ///
 /// A sentence that says which member could not be asked.
-pub(super) async fn differences(survey: &Survey) -> Result<Vec<String>, String> {
-    let voters: Vec<(&Surveyed, &Client)> = survey
+pub(super) async fn differences(inventory: &ClusterInventory) -> Result<Vec<String>, String> {
+    let voters: Vec<(&InventoryEntry, &Client)> = inventory
         .members
         .iter()
         .filter_map(|member| Some((member, member.contact.as_ref()?)))
         .filter(|(_, contact)| !contact.status.is_learner && !is_out_of_service(contact))
         .map(|(member, contact)| (member, &contact.client))
         .collect();
-    let members: Vec<&Surveyed> = voters.iter().map(|(member, _)| *member).collect();
+    let members: Vec<&InventoryEntry> = voters.iter().map(|(member, _)| *member).collect();
     let first = ask_all(&voters, leases).await?;
     let (second, third) = (ask_all(&voters, leases).await?, ask_all(&voters, leases).await?);
     let newest = first.iter().map(|(revision, _)| *revision).max();
@@ -56,7 +56,7 @@ pub(super) async fn differences(survey: &Survey) -> Result<Vec<String>, String> 
     let kept: Vec<_> = second.iter().map(|(_, leases)| leases & &lasting).collect();
     // The request for the revision stops some releases of etcd 3.4.
     let has_status =
-        survey.members.iter().all(|one| one.program.release().is_none_or(|it| it >= [3, 5, 0]));
+        inventory.members.iter().all(|one| one.program.release().is_none_or(|it| it >= [3, 5, 0]));
     let mut of_accounts = Vec::new();
     for _ in 0..ROUNDS_MAX {
         let all = ask_all(&voters, |client| accounts(client, has_status)).await?;
@@ -76,7 +76,7 @@ pub(super) async fn differences(survey: &Survey) -> Result<Vec<String>, String> 
 /// A sentence for each member whose value is not that of most members. Without such a value, all
 /// members are named.
 pub(super) fn odd_ones<T: PartialEq>(
-    members: &[&Surveyed],
+    members: &[&InventoryEntry],
     values: &[T],
     what: &str,
 ) -> Vec<String> {
@@ -92,11 +92,11 @@ pub(super) fn odd_ones<T: PartialEq>(
 }
 
 async fn ask_all<'a, T, F: Future<Output = Result<T, Error>>>(
-    voters: &[(&Surveyed, &'a Client)],
+    voters: &[(&InventoryEntry, &'a Client)],
     ask: impl Fn(&'a Client) -> F,
 ) -> Result<Vec<T>, String> {
     let answers = join_all(voters.iter().map(|(_, client)| ask(client))).await;
-    let named = voters.iter().zip(answers).map(|((Surveyed { listed, .. }, _), answer)| {
+    let named = voters.iter().zip(answers).map(|((InventoryEntry { listed, .. }, _), answer)| {
         answer.map_err(|why| {
             if why.to_string().contains("not UTF-8") {
                 return BAD_NAME.to_owned();

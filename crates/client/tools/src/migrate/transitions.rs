@@ -2,8 +2,8 @@
 
 use client::{Client, Code, Error, Reason};
 
+use super::inventory::{ClusterInventory, MigrateError, MigrateOptions};
 use super::progress::Progress;
-use super::survey::{MigrateError, MigrateOptions, Survey};
 
 /// Closes the cluster, if all members run etcdd and have the same state.
 ///
@@ -11,8 +11,8 @@ use super::survey::{MigrateError, MigrateOptions, Survey};
 ///
 /// [`MigrateError::CannotFinish`] with the reasons, or as [`status`](super::status).
 pub async fn finish(client: &Client, options: &MigrateOptions) -> Result<(), MigrateError> {
-    let (survey, voter) = find_voter(client, options, MigrateError::CannotFinish).await?;
-    let obstacles = Progress::of(&survey).await?.obstacles_to_finish();
+    let (inventory, voter) = find_voter(client, options, MigrateError::CannotFinish).await?;
+    let obstacles = Progress::of(&inventory).await?.obstacles_to_finish();
     if !obstacles.is_empty() {
         return Err(MigrateError::CannotFinish(obstacles.join("; ")));
     }
@@ -40,15 +40,15 @@ async fn find_voter(
     client: &Client,
     options: &MigrateOptions,
     prevented: fn(String) -> MigrateError,
-) -> Result<(Survey, Client), MigrateError> {
-    let mut survey = Survey::take(client, options).await?;
-    survey.find_etcdd().await?;
-    let Some(voter) = survey.etcdd.clone().filter(|contact| !contact.status.is_learner) else {
+) -> Result<(ClusterInventory, Client), MigrateError> {
+    let mut inventory = ClusterInventory::take(client, options).await?;
+    inventory.find_etcdd().await?;
+    let Some(voter) = inventory.etcdd.clone().filter(|contact| !contact.status.is_learner) else {
         let why = "each voter runs etcd or an etcdd without this command, or is not reachable \
                    at its own client URL; a proxy is not enough";
         return Err(prevented(why.to_owned()));
     };
-    Ok((survey, voter.client))
+    Ok((inventory, voter.client))
 }
 
 fn explained(error: Error, prevented: fn(String) -> MigrateError) -> MigrateError {

@@ -1,4 +1,4 @@
-//! The steps of a start with the autopilot. [`canvass`](crate::canvass) has the rules.
+//! The steps of a start with the autopilot. [`discovery`](crate::discovery) has the rules.
 
 use alloc::string::String;
 use alloc::vec;
@@ -9,7 +9,7 @@ use core::time::Duration;
 use tracing::info;
 
 use super::{Decision, Lifecycle, Stage, end};
-use crate::canvass::{Canvass, Course, Holding};
+use crate::discovery::{DataDirState, DiscoveryRound, JoinDecision};
 use crate::effect::{Aside, Effect, Next, StartRefusal};
 use crate::facts::{Contents, MemberView, RepairNote};
 use crate::wait::Wait;
@@ -37,22 +37,22 @@ impl Lifecycle {
         if !self.flags.autopilot {
             vec![Effect::Discover]
         } else if self.contents == Contents::default() {
-            self.canvass(Holding::Nothing)
+            self.discover(DataDirState::Nothing)
         } else {
             self.set_aside(Aside::Unused)
         }
     }
 
-    pub(super) fn canvass(&mut self, holding: Holding) -> Vec<Effect> {
-        self.stage = Stage::Canvassing(holding, Vec::new());
-        vec![Effect::Canvass(holding)]
+    pub(super) fn discover(&mut self, dir_state: DataDirState) -> Vec<Effect> {
+        self.stage = Stage::Discovering(dir_state, Vec::new());
+        vec![Effect::FindCluster(dir_state)]
     }
 
     /// Like a member without a quorum, this one waits without a limit.
-    pub(super) fn canvass_later(&mut self, missing: String) -> Vec<Effect> {
+    pub(super) fn discover_later(&mut self, missing: String) -> Vec<Effect> {
         self.wait = Some(Wait::Autopilot(missing));
         self.steps.clear();
-        vec![Effect::Pause(PAUSE), Effect::Canvass(self.holding())]
+        vec![Effect::Pause(PAUSE), Effect::FindCluster(self.dir_state())]
     }
 
     /// A member that knows no present member never hears of its removal, so it asks.
@@ -60,35 +60,40 @@ impl Lifecycle {
         let (count, identity) = self.leaderless.get_or_insert((0, view.identity));
         *count = if view.has_leader { 0 } else { *count % DOUBT_EVERY + 1 };
         (self.flags.autopilot && *count == DOUBT_EVERY)
-            .then_some(Effect::Canvass(Holding::Log(*identity)))
+            .then_some(Effect::FindCluster(DataDirState::Log(*identity)))
     }
 
-    pub(super) fn canvassed(&mut self, canvass: &Canvass) -> Decision {
+    pub(super) fn discovered(&mut self, round: &DiscoveryRound) -> Decision {
         if let Some((_, identity)) = self.leaderless {
-            return Ok(Vec::from_iter(canvass.excludes(identity).then_some(Effect::Leave)));
+            return Ok(Vec::from_iter(round.excludes(identity).then_some(Effect::Leave)));
         }
-        let (holding, note) = (self.holding(), self.contents.note.as_ref().map(|(note, _)| *note));
-        Ok(match canvass.decide(holding) {
-            Course::Continue => return self.inspected(self.contents.clone()),
+        let (dir_state, note) =
+            (self.dir_state(), self.contents.note.as_ref().map(|(note, _)| *note));
+        Ok(match round.decide(dir_state) {
+            JoinDecision::Continue => return self.inspected(self.contents.clone()),
             // After a repair that fails, the member tries its old engine. A quorum may need it.
-            Course::Wait(_) if note == Some(RepairNote::Damaged) && holding != Holding::Engine => {
+            JoinDecision::Wait(_)
+                if note == Some(RepairNote::Damaged) && dir_state != DataDirState::Engine =>
+            {
                 return self.inspected(self.contents.clone());
             }
-            Course::Wait(missing) => self.canvass_later(missing),
-            Course::Enlist(address) => vec![Effect::Enlist(address), Effect::Canvass(holding)],
-            Course::Found(founders) => {
-                self.stage = Stage::Canvassing(holding, founders);
+            JoinDecision::Wait(missing) => self.discover_later(missing),
+            JoinDecision::Enlist(address) => {
+                vec![Effect::Enlist(address), Effect::FindCluster(dir_state)]
+            }
+            JoinDecision::Found(founders) => {
+                self.stage = Stage::Discovering(dir_state, founders);
                 vec![Effect::ListBackups]
             }
             // A force has removed this emptied member before it received any data.
-            Course::Retire
-                if note == Some(RepairNote::Outdated) && canvass.has_missed_recovery() =>
+            JoinDecision::Retire
+                if note == Some(RepairNote::Outdated) && round.has_missed_recovery() =>
             {
                 self.set_aside(Aside::Replaced)
             }
-            Course::Retire => vec![end(Some(StartRefusal::Removed), Next::Retire)],
-            Course::SetAside => self.set_aside(Aside::Replaced),
-            Course::TakePlace(known, own) => {
+            JoinDecision::Retire => vec![end(Some(StartRefusal::Removed), Next::Retire)],
+            JoinDecision::SetAside => self.set_aside(Aside::Replaced),
+            JoinDecision::TakePlace(known, own) => {
                 info!("cluster-id" = %known.cluster, "local-member-id" = %own, "joining a cluster");
                 self.flags.joins = true;
                 return self.matched(known, Some(own), None);
@@ -97,7 +102,9 @@ impl Lifecycle {
     }
 
     pub(super) fn found_unless(&mut self, has_backups: bool) -> Vec<Effect> {
-        let Stage::Canvassing(_, founders) = &mut self.stage else { unreachable!("all are empty") };
+        let Stage::Discovering(_, founders) = &mut self.stage else {
+            unreachable!("all are empty")
+        };
         let founders = mem::take(founders);
         if !has_backups {
             info!(
@@ -109,7 +116,7 @@ impl Lifecycle {
             info!("reason" = "all founders are empty", "restoring a backup");
             vec![Effect::Restore(founders), Effect::Inspect]
         } else {
-            self.canvass_later(HAS_BACKUPS.into())
+            self.discover_later(HAS_BACKUPS.into())
         }
     }
 
@@ -118,8 +125,10 @@ impl Lifecycle {
         vec![Effect::SetAside(why), Effect::Inspect]
     }
 
-    fn holding(&self) -> Holding {
-        let Stage::Canvassing(holding, _) = self.stage else { unreachable!("no round has begun") };
-        holding
+    fn dir_state(&self) -> DataDirState {
+        let Stage::Discovering(dir_state, _) = self.stage else {
+            unreachable!("no round has begun")
+        };
+        dir_state
     }
 }

@@ -11,10 +11,10 @@ use transport::PeerProgram;
 use units::{ClusterId, Index, NodeId};
 
 use super::Lifecycle;
-use crate::survey::{Finding, Others, Surveyed};
+use crate::peer_versions::{Finding, Others, ProbedPeer};
 use crate::{
-    Cause, Contents, Directory, Effect, Event, Flags, Membership, Next, Notice, Origin, RepairNote,
-    StartRefusal, StopReason, Wait,
+    Cause, Contents, ConversionStatus, Directory, Effect, Event, Flags, Membership, Next, Origin,
+    RepairNote, StartRefusal, StopReason, Wait,
 };
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
@@ -26,8 +26,8 @@ fn member(id: u64, client_urls: &[&str]) -> Member {
 }
 
 fn probed(findings: [Finding; 2]) -> Event {
-    let surveyed = |(finding, id)| Surveyed { member: member(id, &[]), finding };
-    Event::Probed(findings.into_iter().zip(2..).map(surveyed).collect())
+    let peer = |(finding, id)| ProbedPeer { member: member(id, &[]), finding };
+    Event::Probed(findings.into_iter().zip(2..).map(peer).collect())
 }
 
 fn absent() -> Finding {
@@ -95,12 +95,16 @@ fn a_conversion_waits_until_a_majority_has_left_etcd() {
     let others = vec![member(2, &[]), member(3, &[])];
     let probe = Effect::Probe(others.clone(), None);
     assert_eq!(machine.next(Event::OthersListed(others)), probe);
-    let [notice, _pause, again] = effects(&mut machine, probed([absent(), absent()]));
-    assert_eq!((notice, again), (Effect::Announce(Notice::Waiting), probe));
+    let [status, _pause, again] = effects(&mut machine, probed([absent(), absent()]));
+    assert_eq!((status, again), (Effect::Announce(ConversionStatus::Waiting), probe));
     assert_eq!(machine.wait(), Some(&Wait::MajorityWithoutEtcd));
     assert_eq!(
         effects(&mut machine, probed([Finding::Waiting, absent()])),
-        [Effect::Announce(Notice::Closing), Effect::Convert(Others::Stopped), Effect::Inspect]
+        [
+            Effect::Announce(ConversionStatus::Closing),
+            Effect::Convert(Others::Stopped),
+            Effect::Inspect
+        ]
     );
 }
 

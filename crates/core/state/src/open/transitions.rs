@@ -129,10 +129,10 @@ impl Work<'_> {
         &mut self,
         command: &Command,
         transition: ClusterTransition,
-        surveyed: MembersDigest,
+        checked: MembersDigest,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
         let members = MembersDigest::of(self.members.current.keys());
-        if surveyed != members || !self.allows(transition)? {
+        if checked != members || !self.allows(transition)? {
             return Ok(Err(Refusal::Unsupported));
         }
         // Both levels have the rules for imported records, so no key is attached to a missing

@@ -18,14 +18,14 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use tracing::{error, info, warn};
 use units::{Index, NodeId, Revision, Time};
 
-use super::verdict::{Likeness, Verdict, verdict};
+use super::mismatch::{Likeness, MismatchAction, verdict};
+use crate::broadcast::{Broadcast, is_unknown};
 use crate::effect::{Effect, Output, QuestionId, Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::Facts;
 use crate::io::Io;
 use crate::mark::corrupt_alarm;
 use crate::question::{Answer, Hashed, LeaseAsked, Question};
-use crate::survey::{Survey, is_unknown};
 
 /// The shortest regular rest between two rounds.
 const REST_MIN: Duration = Duration::from_secs(10);
@@ -94,10 +94,10 @@ enum Phase {
     ReadingState(TaskId),
     /// Its heartbeats tell a majority that this member's entries are committed.
     Linearizing(TaskId),
-    AskingStandings(Survey),
+    AskingStandings(Broadcast),
     /// etcd answers a question about a lease when it has applied its committed entries.
-    AwaitingPeers(Survey),
-    AskingHashes(Survey),
+    AwaitingPeers(Broadcast),
+    AskingHashes(Broadcast),
     /// Afterwards this member has applied every entry that a peer had applied for its hash.
     CatchingUp(TaskId),
     ReadingStateAgain(TaskId),
@@ -156,11 +156,11 @@ impl Comparisons {
                 Phase::Linearizing(io.run(Task::Linearize))
             }),
             Phase::Linearizing(task) => io.result(*task)?.map(|_| {
-                Phase::AskingStandings(Survey::begin(io, facts.peers(), Question::Standing(())))
+                Phase::AskingStandings(Broadcast::begin(io, facts.peers(), Question::Standing(())))
             }),
-            Phase::AskingStandings(survey) => {
+            Phase::AskingStandings(broadcast) => {
                 let mut asked = Vec::new();
-                for (id, answer) in survey.wait(io)? {
+                for (id, answer) in broadcast.wait(io)? {
                     if let Ok(Answer::OutOfService(_)) = answer {
                         round.likeness.insert(id, Likeness::Void);
                     } else if answer.is_ok() || is_unknown(&answer) {
@@ -169,18 +169,22 @@ impl Comparisons {
                     }
                 }
                 let question = Question::TimeToLive(LeaseAsked::default());
-                Ok(Phase::AwaitingPeers(Survey::begin(io, asked, question)))
+                Ok(Phase::AwaitingPeers(Broadcast::begin(io, asked, question)))
             }
-            Phase::AwaitingPeers(survey) => {
-                let mut answers = survey.wait(io)?;
+            Phase::AwaitingPeers(broadcast) => {
+                let mut answers = broadcast.wait(io)?;
                 round
                     .caught_up
                     .extend(answers.iter().filter(|(_, one)| one.is_ok()).map(|(id, _)| id));
                 answers.retain(|_, one| !matches!(one, Err(TaskError::Call(_))) || is_unknown(one));
-                Ok(Phase::AskingHashes(Survey::begin(io, answers.into_keys(), Question::Hash(0))))
+                Ok(Phase::AskingHashes(Broadcast::begin(
+                    io,
+                    answers.into_keys(),
+                    Question::Hash(0),
+                )))
             }
-            Phase::AskingHashes(survey) => {
-                for (id, answer) in survey.wait(io)? {
+            Phase::AskingHashes(broadcast) => {
+                for (id, answer) in broadcast.wait(io)? {
                     if let Ok(Answer::Hashed(hashed)) = answer {
                         round.hashes.push((id, hashed));
                     }
@@ -240,17 +244,17 @@ impl Comparisons {
             );
         }
         match verdict(io.node, &facts.state.members, likeness, etcd) {
-            Verdict::LeaveService => {
+            MismatchAction::LeaveService => {
                 let why = format!("at which its data differs from that of the members {different}");
                 return Phase::Acting(io.run(Task::LeaveService(why)));
             }
-            Verdict::Alarm(ids) => {
+            MismatchAction::Alarm(ids) => {
                 if let Some(id) = ids.into_iter().find(|id| !facts.has_alarm(*id)) {
                     let alarm = corrupt_alarm(AlarmAction::Activate, id);
                     return Phase::Acting(io.propose_urgently(alarm));
                 }
             }
-            Verdict::Serve => {}
+            MismatchAction::Serve => {}
         }
         self.answer(io);
         self.rest(io.now)

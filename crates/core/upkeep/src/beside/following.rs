@@ -10,11 +10,11 @@ use state::{CommonVersion, Level, Version};
 use tracing::{info, warn};
 use units::Time;
 
+use crate::broadcast::{Answers, Broadcast, is_unknown, version};
 use crate::effect::TaskId;
 use crate::facts::Facts;
 use crate::io::Io;
 use crate::question::Question;
-use crate::survey::{Answers, Survey, is_unknown, version};
 use crate::versions::short_version;
 
 /// How often the members are asked. The rules can differ for so long after an upgrade.
@@ -23,9 +23,9 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// The state of the duty.
 pub(crate) enum Following {
     Pausing(Time),
-    AskingStandings(Survey),
+    AskingStandings(Broadcast),
     /// Only the members that run etcd are asked.
-    AskingVersions(Survey),
+    AskingVersions(Broadcast),
     Proposing(TaskId),
 }
 
@@ -37,20 +37,20 @@ impl Following {
                 (facts.policy().pinned.is_some() && can_rise && !facts.is_out_of_service())
                     .then_some(())?;
                 io.wait_until(*until)?;
-                let survey = Survey::begin(io, facts.peers(), Question::Standing(()));
-                Some(Self::AskingStandings(survey))
+                let broadcast = Broadcast::begin(io, facts.peers(), Question::Standing(()));
+                Some(Self::AskingStandings(broadcast))
             }
-            Self::AskingStandings(survey) => {
-                let standings = survey.wait(io)?;
+            Self::AskingStandings(broadcast) => {
+                let standings = broadcast.wait(io)?;
                 let etcd = standings.iter().filter(|(_, answer)| is_unknown(answer));
                 // A member that is down may run the former etcd.
                 let all = standings.values().all(|answer| answer.is_ok() || is_unknown(answer));
                 all.then(|| {
                     let etcd = etcd.map(|(id, _)| *id);
-                    Self::AskingVersions(Survey::begin(io, etcd, Question::Version(())))
+                    Self::AskingVersions(Broadcast::begin(io, etcd, Question::Version(())))
                 })
             }
-            Self::AskingVersions(survey) => later(facts, &survey.wait(io)?).map(|version| {
+            Self::AskingVersions(broadcast) => later(facts, &broadcast.wait(io)?).map(|version| {
                 info!("to" = short_version(version), "updating cluster version using v3 API");
                 let command = CommonVersion { version, level: Level::FIRST }.command();
                 Self::Proposing(io.propose(command, None))

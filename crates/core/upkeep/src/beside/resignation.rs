@@ -8,11 +8,11 @@ use alloc::vec::Vec;
 use tracing::warn;
 use units::{NodeId, Time};
 
+use crate::broadcast::{Broadcast, is_unknown};
 use crate::effect::{Task, TaskId};
 use crate::facts::Facts;
 use crate::io::Io;
 use crate::question::{Answer, Question};
-use crate::survey::{Survey, is_unknown};
 
 /// The attempts to hand over.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Resignation {
 enum Phase {
     #[default]
     Following,
-    Asking(Survey),
+    Asking(Broadcast),
     Transferring(TaskId),
     Pausing(Time),
 }
@@ -39,14 +39,14 @@ impl Resignation {
                 facts.leading.filter(|_| facts.is_out_of_service())?;
                 let is_ready =
                     |id: &NodeId| !facts.is_learner(*id) && facts.connected.contains_key(id);
-                Phase::Asking(Survey::begin(
+                Phase::Asking(Broadcast::begin(
                     io,
                     facts.peers().filter(is_ready),
                     Question::Standing(()),
                 ))
             }
-            Phase::Asking(survey) => {
-                let mut standings = survey.wait(io)?;
+            Phase::Asking(broadcast) => {
+                let mut standings = broadcast.wait(io)?;
                 standings
                     .retain(|_, one| matches!(one, Ok(Answer::Standing(_))) || is_unknown(one));
                 let serving: Vec<NodeId> = standings.into_keys().collect();

@@ -14,13 +14,13 @@ use units::{NodeId, Revision};
 
 use super::raising::Raising;
 use super::verdict::{Content, Contents, Moment, differing, hashes, take_etcd};
+use crate::broadcast::{Answers, Broadcast};
 use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
 use crate::io::Io;
 use crate::question::{Answer, Hashed, Question, Sample};
 use crate::request_error::RequestError;
-use crate::survey::{Answers, Survey};
 
 /// How many hashes of compactions a member keeps. The oldest one is dropped first. etcd's number.
 pub const COMPACTION_HASHES_MAX: usize = 10;
@@ -42,8 +42,8 @@ enum Phase {
     Pausing,
     /// The newest compaction below this revision is compared next.
     ReadingState(Revision, TaskId),
-    Hashing(Revision, Moment, Arc<Members>, Survey),
-    AskingEtcd(Revision, Moment, Arc<Members>, Contents, Survey),
+    Hashing(Revision, Moment, Arc<Members>, Broadcast),
+    AskingEtcd(Revision, Moment, Arc<Members>, Contents, Broadcast),
     Raising(Raising),
 }
 
@@ -75,20 +75,25 @@ impl CompactionChecks {
                     self.checked += 1;
                     let (check, index) = (io.draw_id(), facts.state.applied.index.0);
                     let sample = Sample { check, index, revision: at.0, of_compaction: true };
-                    let survey = Survey::begin(io, facts.members(), Question::Sample(sample));
-                    Phase::Hashing(at, Moment::of(facts), Arc::clone(&facts.state.members), survey)
+                    let broadcast = Broadcast::begin(io, facts.members(), Question::Sample(sample));
+                    Phase::Hashing(
+                        at,
+                        Moment::of(facts),
+                        Arc::clone(&facts.state.members),
+                        broadcast,
+                    )
                 })
             }
-            Phase::Hashing(at, before, members, survey) => {
-                let mut answers = survey.wait(io)?;
-                let survey =
-                    Survey::begin(io, take_etcd(facts, &mut answers), Question::Hash(at.0));
+            Phase::Hashing(at, before, members, broadcast) => {
+                let mut answers = broadcast.wait(io)?;
+                let broadcast =
+                    Broadcast::begin(io, take_etcd(facts, &mut answers), Question::Hash(at.0));
                 let hashes = hashes(io.node, at.0, answers).into_iter();
                 let contents: Contents = hashes.map(|(id, one)| (id, Content::of(one))).collect();
-                Some(Phase::AskingEtcd(*at, *before, Arc::clone(members), contents, survey))
+                Some(Phase::AskingEtcd(*at, *before, Arc::clone(members), contents, broadcast))
             }
-            Phase::AskingEtcd(at, before, members, contents, survey) => {
-                let answers = survey.wait(io)?;
+            Phase::AskingEtcd(at, before, members, contents, broadcast) => {
+                let answers = broadcast.wait(io)?;
                 let (contents, lacking) = with_etcd(contents.clone(), io.node, *at, answers);
                 let (named, peers) = (differing(&contents, members), contents.len().max(1) - 1);
                 if !named.is_empty() {

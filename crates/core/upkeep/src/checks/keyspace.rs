@@ -14,13 +14,13 @@ use units::{NodeId, planted};
 
 use super::raising::Raising;
 use super::verdict::{Moment, UNKNOWN, comparable, evaluate, hashes, settled, take_etcd};
+use crate::broadcast::Broadcast;
 use crate::effect::{Task, TaskId};
 use crate::error::TaskError;
 use crate::facts::{Facts, Pause};
 use crate::io::Io;
 use crate::mark::corrupt_alarm;
 use crate::question::{Hashed, Question, Sample};
-use crate::survey::Survey;
 
 /// How often a check compares again to find the member that differs. An election or a repair can
 /// spoil a comparison.
@@ -155,8 +155,8 @@ fn clear(io: &mut Io) -> Option<TaskId> {
 /// Asks all members for a hash of their keyspaces, and raises the alarm if the hashes differ.
 enum Comparison {
     Beginning(TaskId),
-    Hashing(Round, Survey),
-    AskingEtcd(Round, Survey),
+    Hashing(Round, Broadcast),
+    AskingEtcd(Round, Broadcast),
     /// Afterwards this member has applied every entry that another one had applied for its hash.
     Linearizing(Round, TaskId),
     ReadingState(Round, TaskId),
@@ -190,19 +190,19 @@ impl Comparison {
                     let index = if planted!(HashBeforeApplied) { 0 } else { index };
                     let sample =
                         Sample { check: io.draw_id(), index, revision, of_compaction: false };
-                    let survey = Survey::begin(io, facts.members(), Question::Sample(sample));
+                    let broadcast = Broadcast::begin(io, facts.members(), Question::Sample(sample));
                     let (has_keys, hashes, of_etcd) = (facts.has_keys, Vec::new(), Vec::new());
-                    Self::Hashing(Round { before, has_keys, members, hashes, of_etcd }, survey)
+                    Self::Hashing(Round { before, has_keys, members, hashes, of_etcd }, broadcast)
                 }),
-                Self::Hashing(round, survey) => {
-                    let (mut answers, revision) = (survey.wait(io)?, round.before.revision);
+                Self::Hashing(round, broadcast) => {
+                    let (mut answers, revision) = (broadcast.wait(io)?, round.before.revision);
                     let silent = take_etcd(facts, &mut answers);
                     round.hashes = hashes(io.node, revision, answers);
-                    let survey = Survey::begin(io, silent, Question::Hash(revision));
-                    Ok(Self::AskingEtcd(round.clone(), survey))
+                    let broadcast = Broadcast::begin(io, silent, Question::Hash(revision));
+                    Ok(Self::AskingEtcd(round.clone(), broadcast))
                 }
-                Self::AskingEtcd(round, survey) => {
-                    round.of_etcd = hashes(io.node, round.before.revision, survey.wait(io)?);
+                Self::AskingEtcd(round, broadcast) => {
+                    round.of_etcd = hashes(io.node, round.before.revision, broadcast.wait(io)?);
                     Ok(Self::Linearizing(round.clone(), io.run(Task::Linearize)))
                 }
                 Self::Linearizing(round, task) => io

@@ -9,10 +9,10 @@ use state::Members;
 use tracing::warn;
 use units::{Index, NodeId, planted};
 
+use crate::broadcast::{Answers, is_unknown};
 use crate::error::TaskError;
 use crate::facts::Facts;
 use crate::question::{Answer, Hashed};
-use crate::survey::{Answers, is_unknown};
 
 /// The member in an alarm if no majority has the same data, as in etcd. It is also used if the
 /// answers depend on timing; see [`evaluate`].

@@ -9,11 +9,11 @@ use units::{NodeId, planted};
 
 use super::download::Download;
 use super::step::{Attempt, SentStep, interpret};
+use crate::broadcast::Broadcast;
 use crate::digest::Digest;
 use crate::error::{RepairError, TaskError};
 use crate::io::Io;
 use crate::question::{Answer, RepairAction};
-use crate::survey::Survey;
 
 /// One attempt to get a verified copy. The caller discards the copy if the attempt fails.
 pub(crate) struct Fetch {
@@ -25,7 +25,7 @@ pub(crate) struct Fetch {
 /// An attempt goes through these phases from top to bottom.
 enum Phase {
     /// The other voters begin to wait for the mark.
-    Preparing(Survey),
+    Preparing(Broadcast),
     /// One of them proposes it.
     Marking(SentStep),
     /// They are asked in turn for their digests. Those that have one are asked again, so that they
@@ -34,7 +34,7 @@ enum Phase {
     /// One member of the majority sends its state.
     Copying(Download),
     /// The voters drop their states. An error in any phase leads here.
-    Releasing(Result<Marker, RepairError>, Survey),
+    Releasing(Result<Marker, RepairError>, Broadcast),
 }
 
 impl Fetch {
@@ -42,9 +42,9 @@ impl Fetch {
         let (attempt, node) = (Attempt::new(io, io.node), io.node);
         // The data of this member has no vote.
         let others = voters.iter().copied().filter(|id| *id != node || planted!(OwnDigestCounted));
-        let survey = Survey::begin(io, others, attempt.question(RepairAction::Prepare));
+        let broadcast = Broadcast::begin(io, others, attempt.question(RepairAction::Prepare));
         let answers = VoterAnswers { voters, digests: BTreeMap::new(), failures: Vec::new() };
-        Self { attempt, answers, phase: Phase::Preparing(survey) }
+        Self { attempt, answers, phase: Phase::Preparing(broadcast) }
     }
 
     /// Waits until the second engine has a verified copy. Returns its last entry.
@@ -52,8 +52,8 @@ impl Fetch {
         loop {
             let (attempt, answers) = (self.attempt, &mut self.answers);
             let next = match &mut self.phase {
-                Phase::Preparing(survey) => {
-                    for (id, answer) in survey.wait(io)? {
+                Phase::Preparing(broadcast) => {
+                    for (id, answer) in broadcast.wait(io)? {
                         answers.note(id, interpret(id, RepairAction::Prepare, answer));
                     }
                     // No voter has a digest yet. This fails if too few voters take part.
@@ -82,9 +82,9 @@ impl Fetch {
                     let verified = copy.and_then(|copy| download.verify(copy, &answers.voters));
                     Ok(self.release(io, verified))
                 }
-                Phase::Releasing(result, survey) => {
+                Phase::Releasing(result, broadcast) => {
                     // A state that is not released expires by itself.
-                    survey.wait(io)?;
+                    broadcast.wait(io)?;
                     return Some(result.clone());
                 }
             };
@@ -94,7 +94,7 @@ impl Fetch {
 
     fn release(&self, io: &mut Io, result: Result<Marker, RepairError>) -> Phase {
         let question = self.attempt.question(RepairAction::Release);
-        Phase::Releasing(result, Survey::begin(io, self.answers.participants(), question))
+        Phase::Releasing(result, Broadcast::begin(io, self.answers.participants(), question))
     }
 }
 

@@ -39,14 +39,14 @@ fn is_held(outcome: &Outcome) -> bool {
 
 /// Which session holds the lock, as the sessions themselves see it.
 #[derive(Default)]
-struct Turns {
+struct LockHolders {
     holder: Option<i64>,
     /// The revision of the last holder's key.
     last: i64,
 }
 
 /// Takes the lock a few times. Sometimes this gives up, and tries again at once.
-async fn compete(store: Store, lease: i64, turns: Arc<Mutex<Turns>>) {
+async fn compete(store: Store, lease: i64, turns: Arc<Mutex<LockHolders>>) {
     for _ in 0..6 {
         let locking = lock(&store, NAME, lease);
         let locked = match store.draw(2) {
@@ -76,7 +76,7 @@ async fn compete(store: Store, lease: i64, turns: Arc<Mutex<Turns>>) {
 fn sessions_hold_the_lock_one_after_the_other() {
     for seed in 0..SEEDS {
         let (mut driver, store) = start(seed);
-        let turns = Arc::new(Mutex::new(Turns::default()));
+        let turns = Arc::new(Mutex::new(LockHolders::default()));
         for lease in 1..=5 {
             driver.spawn(compete(store.clone(), lease, Arc::clone(&turns)));
         }

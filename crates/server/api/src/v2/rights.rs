@@ -174,7 +174,7 @@ async fn role_names(
     };
     let (passwords, password) = (&service.logins.passwords, Password::new(password.as_slice()));
     let user = user(service, name)?;
-    let _turn = service.login_turn(caller).await?;
+    let _turn = service.login_permit(caller).await?;
     let matches = match &user {
         Some(user) => passwords.matches(&password, user.password.as_bytes()).await,
         None => passwords.match_unknown_user(&password).await.map(|()| false),

@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::rights::permitted;
-use crate::ends::StreamEnd;
 use crate::error;
 use crate::shared::Shared;
+use crate::stream_termination::StreamEnd;
 use crate::tenants::WatcherPlace;
 use crate::watch::places::charge_watcher;
 
@@ -101,7 +101,7 @@ impl Watchers {
             v3_user: v3_user.to_owned(),
             position: Watch::new(query.path.clone(), query.scope, wait_index, index),
             found: None,
-            end: self.service.ends.of(caller),
+            end: self.service.terminator.of(caller),
             _place: place,
             _memory: memory,
         };

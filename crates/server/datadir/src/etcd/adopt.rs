@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use lifecycle::survey::Others;
+use lifecycle::peer_versions::Others;
 use state::Member;
 
 use super::beside::OpenImport;

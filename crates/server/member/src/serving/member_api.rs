@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::diagnostics::Diagnostics;
 use super::front_ends::{ClientPort, ConsoleSettings, FrontEnds};
-use crate::piloting::Piloting;
+use crate::autopilot_tasks::AutopilotTasks;
 use crate::plan::Plan;
 
 /// How users log in. Reads the files with the keys of tokens.
@@ -26,7 +26,7 @@ pub(super) fn logins(config: &Config) -> Result<Logins, Error> {
 /// The API of a member, and the service of its client URLs. Its metrics show facts about the
 /// program, and settings.
 pub(super) fn api_of(
-    (handle, piloting): (&Handle, &Piloting),
+    (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
     plan: &Plan,
     logins: Logins,
     diagnostics: &Diagnostics,
@@ -80,7 +80,7 @@ pub(super) fn api_of(
         host_whitelist: http.host_whitelist.iter().cloned().collect(),
     });
     let front_ends = FrontEnds { access, options, has_gateway, has_v2, console };
-    let (api, port) = front_ends.serve(piloting.extend(api));
+    let (api, port) = front_ends.serve(autopilot_tasks.extend(api));
     (api, port.with_router(diagnostics.pages.clone()))
 }
 

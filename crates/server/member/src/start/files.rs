@@ -15,7 +15,7 @@ use transport::Peer;
 use units::{Index, NodeId};
 
 use super::refusals;
-use crate::plan::{Begun, Engine, Plan};
+use crate::plan::{Engine, OpenedStorage, Plan};
 use crate::serving::log_lines;
 
 /// The engine and the log, once they are open.
@@ -89,7 +89,7 @@ impl Files {
         plan: &Plan,
         peers: &[Member],
         is_restarted: bool,
-    ) -> Result<Begun, Error> {
+    ) -> Result<OpenedStorage, Error> {
         let (engine, log) = self.engine.take().zip(self.log.take()).expect("both are open");
         // An interrupted repair leaves its copy behind.
         plan.data.end_repair()?;
@@ -110,7 +110,7 @@ impl Files {
             if is_restarted { "restarting" } else { "starting" }
         );
         let peer = |member: &Member| Peer { id: NodeId(member.id), urls: member.peer_urls.clone() };
-        Ok(Begun { engine, log, peers: peers.iter().map(peer).collect(), is_restarted })
+        Ok(OpenedStorage { engine, log, peers: peers.iter().map(peer).collect(), is_restarted })
     }
 
     /// The engine, which is opened or created at the first call.

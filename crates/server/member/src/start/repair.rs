@@ -9,7 +9,7 @@ use listen::Bound;
 use raftlog::{Identity, Marker, Opened};
 use tracing::info;
 
-use crate::ask::{self, Expected};
+use crate::peer_client::{self, Expected};
 use crate::plan::{Plan, blocking};
 use crate::serving::{among_peers, serve_peers};
 use crate::timelines;
@@ -54,8 +54,9 @@ async fn fetch(plan: &Arc<Plan>, mut peers: Bound, identity: Identity) -> Result
     timelines::check_repair(plan, &record).await?;
     let (workers, among_peers) = among_peers(&mut peers)?;
     let rescue = Arc::new(Rescue::on(&record.timeline));
-    let (transport, carried) = plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
-    let serving = serve_peers(peers, carried, workers, plan)?;
+    let (transport, peer_services) =
+        plan.transport(identity, among_peers, Arc::clone(&rescue) as _)?;
+    let serving = serve_peers(peers, peer_services, workers, plan)?;
     let config = state::Config { node: identity.node, ..plan.host_config().state };
     let copy = rescue.fetch(&*transport, &plan.scratch(), config).await;
     drop(transport);
@@ -73,7 +74,8 @@ async fn check_closed(plan: &Plan, identity: Identity) -> Result<(), Error> {
     let mut others =
         datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
     others.retain(|member| member.name != config.name);
-    let others = ask::programs(others, &Expected::Id(identity.cluster), &plan.reach()).await;
+    let others =
+        peer_client::programs(others, &Expected::Id(identity.cluster), &plan.reach()).await;
     let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(()) };
     let (engine, name) = (plan.data.engine.display(), &open.member.name);
     Err(Error::DataDir(format!(

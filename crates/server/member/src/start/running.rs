@@ -7,17 +7,17 @@ use api::Api;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use host::Handle;
-use lifecycle::oversight::Oversight;
+use lifecycle::bootstrap_check::BootstrapCheck;
 use lifecycle::{Event, MemberView};
 use listen::{Bound, Workers};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{adoption, oversight};
+use super::{adoption, bootstrap_check};
+use crate::autopilot_tasks::AutopilotTasks;
 use crate::failure::Failure;
-use crate::piloting::Piloting;
-use crate::plan::{Begun, Carried, Plan, blocking};
+use crate::plan::{OpenedStorage, PeerServices, Plan, blocking};
 use crate::serving::{Servers, among_peers};
 use crate::timelines;
 
@@ -33,7 +33,7 @@ pub(crate) struct Running {
     pub(crate) handle: Handle,
     /// Is set when the member serves its peers.
     pub(crate) api: Option<Api>,
-    pub(crate) piloting: Piloting,
+    pub(crate) autopilot_tasks: AutopilotTasks,
     tasks: JoinSet<()>,
     /// What the start still needs. The lock only lets other threads share the member.
     pending: Mutex<Pending>,
@@ -42,7 +42,7 @@ pub(crate) struct Running {
 struct Pending {
     distrusts: bool,
     /// What the peers' server needs.
-    peer_port: Option<(Bound, Carried, Workers)>,
+    peer_port: Option<(Bound, PeerServices, Workers)>,
     /// A read can take longer than an observation, so it continues across them.
     joining: Option<BoxFuture<'static, Result<(), host::Error>>>,
 }
@@ -51,18 +51,18 @@ impl Running {
     /// Starts the member's threads and its transport.
     pub(super) async fn start(
         plan: &Arc<Plan>,
-        begun: Begun,
+        storage: OpenedStorage,
         mut port: Bound,
         distrusts: bool,
     ) -> Result<Self, Failure> {
         let record = plan.recovery_files().timeline()?;
         let (workers, site) = among_peers(&mut port)?;
-        match blocking(plan, move |plan| plan.start(begun, site, distrusts)).await {
-            Ok((handle, carried)) => {
-                let peer_port = Some((port, carried, workers));
+        match blocking(plan, move |plan| plan.start(storage, site, distrusts)).await {
+            Ok((handle, peer_services)) => {
+                let peer_port = Some((port, peer_services, workers));
                 let pending = Mutex::new(Pending { distrusts, peer_port, joining: None });
-                let piloting = Piloting::new(&handle, plan);
-                let (pilot, mut tasks) = (&piloting.pilot, JoinSet::new());
+                let autopilot_tasks = AutopilotTasks::new(&handle, plan);
+                let (pilot, mut tasks) = (&autopilot_tasks.pilot, JoinSet::new());
                 if let Some(claims) = plan.resources.removal_claims.clone() {
                     tasks.spawn(timelines::monitor(
                         plan.clone(),
@@ -77,7 +77,7 @@ impl Running {
                         claims,
                     ));
                 }
-                Ok(Self { handle, api: None, piloting, tasks, pending })
+                Ok(Self { handle, api: None, autopilot_tasks, tasks, pending })
             }
             Err(failure) => {
                 // The transport may have sockets on that thread. They are free when this returns.
@@ -88,7 +88,7 @@ impl Running {
     }
 
     pub(super) fn view(&self) -> Box<MemberView> {
-        oversight::view(&self.handle)
+        bootstrap_check::view(&self.handle)
     }
 
     pub(super) fn serve_peers(
@@ -98,9 +98,9 @@ impl Running {
     ) -> Result<(), Failure> {
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
-        self.api = Some(servers.serve_peers((&self.handle, &self.piloting), port, plan)?);
-        if let Some(machine) = Oversight::new(plan.flags(), pending.distrusts) {
-            self.tasks.spawn(oversight::run(machine, Arc::clone(plan), self.handle.clone()));
+        self.api = Some(servers.serve_peers((&self.handle, &self.autopilot_tasks), port, plan)?);
+        if let Some(machine) = BootstrapCheck::new(plan.flags(), pending.distrusts) {
+            self.tasks.spawn(bootstrap_check::run(machine, Arc::clone(plan), self.handle.clone()));
         }
         Ok(())
     }

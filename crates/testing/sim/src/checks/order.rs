@@ -35,7 +35,7 @@ const WORK_MAX: usize = 40_000;
 
 /// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Linearizability {
     /// An order explains all answers.
     Explained,
     /// No order explains all answers. Every attempt fails at this call or before it.
@@ -45,12 +45,14 @@ pub(crate) enum Verdict {
 }
 
 /// Searches for an order.
-pub(crate) fn search(calls: &[Call]) -> Verdict {
+pub(crate) fn search(calls: &[Call]) -> Linearizability {
     let history = History::of(calls);
     // This search is fast, but leaves out some orders. Only if it finds one is its result final.
     match history.search(Guesses::WhereTheyExplain) {
-        Verdict::Explained => Verdict::Explained,
-        Verdict::Never { .. } | Verdict::TooHard => history.search(Guesses::Anywhere),
+        Linearizability::Explained => Linearizability::Explained,
+        Linearizability::Never { .. } | Linearizability::TooHard => {
+            history.search(Guesses::Anywhere)
+        }
     }
 }
 
@@ -125,7 +127,7 @@ impl<'a> History<'a> {
         Self { calls, returned, beside, unknown, touches }
     }
 
-    fn search(&self, guesses: Guesses) -> Verdict {
+    fn search(&self, guesses: Guesses) -> Linearizability {
         let (mut work, mut furthest, mut tried) = (0, 0, Tried::new());
         let mut attempts = vec![Attempt::Next(Beginning {
             at: 0,
@@ -141,7 +143,7 @@ impl<'a> History<'a> {
                         begun.at += 1;
                     }
                     let Some(next) = self.returned.get(begun.at).copied() else {
-                        return Verdict::Explained;
+                        return Linearizability::Explained;
                     };
                     if was_tried(&mut tried, &begun) {
                         continue;
@@ -161,10 +163,10 @@ impl<'a> History<'a> {
                 }
             }
             if work > WORK_MAX {
-                return Verdict::TooHard;
+                return Linearizability::TooHard;
             }
         }
-        Verdict::Never { call: self.returned[furthest] }
+        Linearizability::Never { call: self.returned[furthest] }
     }
 
     /// All beginnings with another step before the call that must come next. The one that explains

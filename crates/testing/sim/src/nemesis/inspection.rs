@@ -74,7 +74,7 @@ impl World {
             return can_clear.then_some("clear an alarm");
         }
         if self.parameters.autopilot.is_some() {
-            return self.steering_left(&state);
+            return self.pending_reconciliation(&state);
         }
         // The other duties need an answer of each member.
         let members = || state.members.current.keys().map(|id| &self.members[id]);

@@ -63,7 +63,7 @@ impl World {
                 checks.is_complete(id, term, |position| member.durable.holds(position))?;
                 checks.tally.note("election");
                 self.log.add(self.now, || format!("{id} leads term {term}"));
-                self.tasks_of(id).steering.has_led = true;
+                self.tasks_of(id).reconciler.has_led = true;
                 self.replay_proposals(id);
             }
             Fact::LogInstalled(index) => member.durable.installed(index),

@@ -157,7 +157,7 @@ impl World {
         match what {
             MemberEvent::CheckpointCall(event) => self.checkpoint(id, *event),
             MemberEvent::CheckpointWait(effect) => self.checkpoint_waited(id, effect),
-            MemberEvent::Overseen(effect) => self.overseen(id, *effect),
+            MemberEvent::BootstrapEffectDone(effect) => self.finish_bootstrap_effect(id, *effect),
             MemberEvent::OwnWrite => self.write_without_client(id),
             MemberEvent::Registered(effect) => self.registered(id, *effect),
             MemberEvent::EngineSync => {

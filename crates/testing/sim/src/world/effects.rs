@@ -214,7 +214,7 @@ impl World {
         self.send_to_node(id, Event::Intake(if full { Intake::Closed } else { Intake::Open }))?;
         self.next_engine_sync(id);
         self.introduce(id)?;
-        self.oversee(id, lifecycle::oversight::Event::Done)?;
+        self.step_bootstrap_check(id, lifecycle::bootstrap_check::Event::Done)?;
         self.update_connections()
     }
 

@@ -30,12 +30,12 @@ pub(super) struct Tasks {
     pub(super) connected: BTreeSet<NodeId>,
     /// Its applied index when it last looked for learners to promote.
     pub(super) chosen_at: Index,
-    pub(super) steering: SteeringRecord,
+    pub(super) reconciler: ReconcilerRecord,
 }
 
 /// What a member with the autopilot has done and received since its start.
 #[derive(Default)]
-pub(super) struct SteeringRecord {
+pub(super) struct ReconcilerRecord {
     pub(super) has_led: bool,
     /// The version of the registry when the last round began.
     pub(super) version: usize,

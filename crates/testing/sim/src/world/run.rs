@@ -8,7 +8,7 @@ use units::Time;
 
 use super::World;
 use crate::checks::Violation;
-use crate::checks::order::{self, Verdict};
+use crate::checks::order::{self, Linearizability};
 use crate::kinds::{FaultKind, FaultKinds};
 use crate::part::ConsensusPart;
 use crate::tally::{RunLog, Tally};
@@ -142,12 +142,14 @@ impl World {
     fn explain(&self) -> Result<Explained, Violation> {
         let calls = self.clients.calls.relevant();
         match order::search(&calls) {
-            Verdict::Explained => Ok(Explained { calls: calls.len() as u64, too_hard: false }),
-            Verdict::Never { call } => {
+            Linearizability::Explained => {
+                Ok(Explained { calls: calls.len() as u64, too_hard: false })
+            }
+            Linearizability::Never { call } => {
                 let order::Call { asked, seen, .. } = &calls[call];
                 Err(Violation::no_order(&format!("that {asked:?} was answered with {seen:?}")))
             }
-            Verdict::TooHard => Ok(Explained { calls: 0, too_hard: true }),
+            Linearizability::TooHard => Ok(Explained { calls: 0, too_hard: true }),
         }
     }
 

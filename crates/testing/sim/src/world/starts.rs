@@ -1,8 +1,8 @@
-//! Carries out the effects of [`Lifecycle`] and [`Oversight`], as `member` does with files and
+//! Carries out the effects of [`Lifecycle`] and [`BootstrapCheck`], as `member` does with files and
 //! sockets. A start takes no time, but the power can fail between any two of its effects.
 
-use lifecycle::oversight::{self, Oversight};
-use lifecycle::survey::{Finding, Surveyed};
+use lifecycle::bootstrap_check::{self, BootstrapCheck};
+use lifecycle::peer_versions::{Finding, ProbedPeer};
 use lifecycle::{
     Cause, Directory, Effect, Event, Flags, Lifecycle, LogSummary, MemberView, Membership, Origin,
     RepairNote, StopReason,
@@ -51,7 +51,7 @@ impl World {
                     self.run_member(id, loaded, distrusts)?;
                     let member = self.member(id);
                     member.lifecycle = Some(machine);
-                    member.oversight = Oversight::new(flags, distrusts);
+                    member.bootstrap_check = BootstrapCheck::new(flags, distrusts);
                     return Ok(Started::Runs);
                 }
                 effect => self.start_step(id, effect, &mut loaded)?,
@@ -187,23 +187,23 @@ impl World {
     }
 
     /// All members report whether the cluster is open.
-    fn probe(&self, members: Vec<state::Member>) -> Vec<Surveyed> {
+    fn probe(&self, members: Vec<state::Member>) -> Vec<ProbedPeer> {
         let open = self.newest_state.as_ref().and_then(|state| state.open_version());
         let mut standing = Standing::default();
         standing.open_at = open.map(|version| [version.major, version.minor, version.patch]);
         let finding = Finding::Runs(PeerProgram::Etcdd(standing), None);
-        members.into_iter().map(|member| Surveyed { member, finding: finding.clone() }).collect()
+        members.into_iter().map(|member| ProbedPeer { member, finding: finding.clone() }).collect()
     }
 
-    /// Passes an event to a member's oversight, and carries out effects until one takes time.
-    pub(super) fn oversee(
+    /// Passes an event to a member's bootstrap check, and carries out effects until one takes time.
+    pub(super) fn step_bootstrap_check(
         &mut self,
         id: NodeId,
-        mut event: oversight::Event,
+        mut event: bootstrap_check::Event,
     ) -> Result<(), Violation> {
-        use oversight::{Effect, Event};
+        use bootstrap_check::{Effect, Event};
         while let Some(view) = self.view(id)
-            && let Some(machine) = &mut self.member(id).oversight
+            && let Some(machine) = &mut self.member(id).bootstrap_check
         {
             let (delay, effect) = match machine.next(std::mem::replace(&mut event, Event::Done)) {
                 Effect::Observe => {
@@ -223,24 +223,25 @@ impl World {
                 effect @ Effect::Pause(span) => (span, effect),
                 effect => (2 * self.network.delay(), effect),
             };
-            self.soon(id, delay..=delay, MemberEvent::Overseen(Box::new(effect)));
+            self.soon(id, delay..=delay, MemberEvent::BootstrapEffectDone(Box::new(effect)));
             break;
         }
         Ok(())
     }
 
-    /// Ends an effect of a member's oversight that has taken time.
-    pub(super) fn overseen(
+    /// Ends an effect of a member's bootstrap check that has taken time.
+    pub(super) fn finish_bootstrap_effect(
         &mut self,
         id: NodeId,
-        effect: oversight::Effect,
+        effect: bootstrap_check::Effect,
     ) -> Result<(), Violation> {
-        let (oversight::Effect::AskMembers(members), Some(view)) = (effect, self.view(id)) else {
-            return self.oversee(id, oversight::Event::Done);
+        let (bootstrap_check::Effect::AskMembers(members), Some(view)) = (effect, self.view(id))
+        else {
+            return self.step_bootstrap_check(id, bootstrap_check::Event::Done);
         };
         let peers = members.iter().map(|member| NodeId(member.id));
         let lists = peers.filter_map(|peer| Some((peer, self.list_of(id, peer)?))).collect();
-        self.oversee(id, oversight::Event::Listed(lists, view))
+        self.step_bootstrap_check(id, bootstrap_check::Event::Listed(lists, view))
     }
 
     fn view(&self, id: NodeId) -> Option<Box<MemberView>> {

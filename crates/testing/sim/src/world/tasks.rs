@@ -35,7 +35,7 @@ impl World {
             Effect::Run { id: task, task: what } => {
                 self.log.add(self.now, || format!("{id} begins {task:?}: {}", describe(&what)));
                 self.tasks_of(id).open.insert(task);
-                self.check_steering(id, task, &what)?;
+                self.check_reconciler(id, task, &what)?;
                 self.spring_ambush(id, &what);
                 return self.run_task(id, task, what);
             }
@@ -147,7 +147,7 @@ impl World {
         term: Term,
     ) -> Result<(), Violation> {
         let tasks = self.tasks_of(id);
-        let chosen_at = tasks.steering.chosen_at.unwrap_or(tasks.chosen_at);
+        let chosen_at = tasks.reconciler.chosen_at.unwrap_or(tasks.chosen_at);
         self.upkeep_checks.promoted(learner, chosen_at)?;
         if !self.members[&id].running.as_ref().is_some_and(Running::leads) {
             self.finish_after(id, task, Duration::ZERO, Err(RequestError::NotLeader.into()));

@@ -6,8 +6,8 @@ use go::{format_duration, parse_bool, parse_duration};
 
 use super::words::{reconfigure, shell_word};
 use crate::doctor::evidence::Evidence;
+use crate::doctor::member_states::{Implementation, Member};
 use crate::doctor::report::{Check, Finding, Report, Severity};
-use crate::doctor::survey::{Implementation, Member};
 use crate::inspect::escape;
 
 /// The flags that should be equal on all members.

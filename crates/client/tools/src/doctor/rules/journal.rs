@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::words::{counted, status_at};
 use crate::doctor::evidence::Evidence;
+use crate::doctor::member_states::{Member, Survey};
 use crate::doctor::metrics::Metrics;
 use crate::doctor::report::{Check, Finding, Report, Severity};
-use crate::doctor::survey::{Member, Survey};
 
 /// The evidence of a fault whose words are unknown.
 const SHOWN_IN_METRICS: &str = "its metric etcdd_journal_healthy is 0";

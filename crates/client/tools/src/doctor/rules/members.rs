@@ -3,10 +3,10 @@
 use super::journal;
 use super::words::{restart, span, status_at};
 use crate::doctor::evidence::Evidence;
+use crate::doctor::member_states::{Member, MemberState, Quorum, Survey};
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
-use crate::doctor::survey::{Member, MemberState, Quorum, Survey};
-use crate::survey::{ONE_WAY_REMEDY, cannot_dial};
+use crate::member_queries::{ONE_WAY_REMEDY, cannot_dial};
 
 const ADD: &str = "etcdctl member add NAME --learner --peer-urls=URL";
 const AUTOPILOT: &str = "etcdctl autopilot status";

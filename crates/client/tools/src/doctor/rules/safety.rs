@@ -10,10 +10,10 @@ use hyper::Uri;
 use super::words::{counted, restart, shell_word, span};
 use crate::doctor::access::unix_ms;
 use crate::doctor::evidence::{Certificates, Evidence};
+use crate::doctor::member_states::{Member, Survey};
 use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
 use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::doctor::schedule::BackupSchedule;
-use crate::doctor::survey::{Member, Survey};
 use crate::inspect::escape;
 
 /// After so many seconds, each member that shares the target has seen its first backup.

@@ -6,9 +6,9 @@ use go::format_size;
 
 use super::words::{counted, endpoints, label, reconfigure, shell_word, span};
 use crate::doctor::evidence::{Evidence, PrefixSize};
+use crate::doctor::member_states::{Alarm, Implementation, Member, MemberStatus, Survey};
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
-use crate::doctor::survey::{Alarm, Implementation, Member, MemberStatus, Survey};
 
 /// The prefixes that a report names. They fit on one line.
 const PREFIXES_MAX: usize = 3;

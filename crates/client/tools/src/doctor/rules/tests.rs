@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime};
 use super::words::{shell_word, span};
 use super::{report, without_members};
 use crate::doctor::evidence::{Certificates, Evidence, Hashed, PrefixSize, parse_flags};
+use crate::doctor::member_states::{
+    Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Survey,
+};
 use crate::doctor::metrics::Metrics;
 use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
 use crate::doctor::report::{Check, Report, Severity};
-use crate::doctor::survey::{
-    Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Survey,
-};
 
 const DAY_MS: i64 = 86_400_000;
 const NOW_MS: i64 = 1_000 * DAY_MS;

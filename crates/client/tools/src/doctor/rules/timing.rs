@@ -6,10 +6,10 @@ use go::format_duration;
 
 use super::words::{restart, span};
 use crate::doctor::evidence::Evidence;
+use crate::doctor::member_states::{Member, MemberState, Survey};
 use crate::doctor::metrics::{Histogram, Metrics};
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, Finding, Report, Severity};
-use crate::doctor::survey::{Member, MemberState, Survey};
 
 /// The default of `--heartbeat-interval`.
 const HEARTBEAT: Duration = Duration::from_millis(100);

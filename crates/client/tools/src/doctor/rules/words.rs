@@ -1,6 +1,6 @@
 //! Numbers and names in the texts of findings.
 
-use crate::doctor::survey::{Implementation, Member, MemberId, Survey};
+use crate::doctor::member_states::{Implementation, Member, MemberId, Survey};
 use crate::inspect::escape;
 
 /// A time in the largest unit of which it has two, such as `90 minutes`.

@@ -126,7 +126,7 @@ fn a_cluster_is_opened_and_closed_across_crashes() {
 }
 
 #[test]
-fn a_change_of_members_since_the_survey_refuses_both_commands() {
+fn a_change_of_members_since_the_check_refuses_both_commands() {
     let mut open = beside(6);
     let command = finish(&open.published().members);
     open.change(&MemberChange::Add(member(2, &url(2)))).unwrap();

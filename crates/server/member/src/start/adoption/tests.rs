@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use datadir::etcd::former_files;
 use datadir::{Conversion, Parts};
 use harness::{MemberSetup, until, within};
-use lifecycle::Notice;
+use lifecycle::ConversionStatus;
 use listen::{Bound, Ports};
 use tokio::task::{JoinHandle, block_in_place};
 
-use crate::ask::text_of;
-use crate::start::notice::PeerPort;
+use crate::peer_client::text_of;
+use crate::start::early_peer_port::PeerPort;
 use crate::{Config, Error, Member};
 
 type Starting = JoinHandle<Result<Member, Error>>;
@@ -74,7 +74,7 @@ async fn a_directory_stays_etcds_until_a_majority_has_started_etcdd() {
     let [one, two] = block_in_place(|| setups.each_ref().map(directory_of_etcd));
 
     let first = start(&setups[0], &cluster, one.clone());
-    let waiting = text_of(Notice::Waiting);
+    let waiting = text_of(ConversionStatus::Waiting);
     let waits = || version_page(&setups[0].peer_url).is_ok_and(|page| page.contains(waiting));
     block_in_place(|| until("the first member waits", waits));
 
@@ -87,7 +87,7 @@ async fn a_directory_stays_etcds_until_a_majority_has_started_etcdd() {
     let config = config_of(&setups[1], &cluster);
     let bound = Bound::bind(&config.listen_peer_urls, Ports::Exclusive).await;
     let mut port = PeerPort::new(bound.expect("the address is free"), &config);
-    port.announce(Notice::Opening, None).expect("it listens");
+    port.announce(ConversionStatus::Opening, None).expect("it listens");
     let is_withdrawn = |page: String| page.contains(" 503 ") && !page.contains(waiting);
     let withdraws = || version_page(&setups[0].peer_url).is_ok_and(is_withdrawn);
     block_in_place(|| until("the first member withdraws its notice", withdraws));

@@ -13,7 +13,7 @@ use proto::spliced::{
 };
 use state::Refusal;
 
-use super::{Call, Operation, Seen, Verdict, WORK_MAX, search};
+use super::{Call, Linearizability, Operation, Seen, WORK_MAX, search};
 
 /// A history, written like a drawing: each line is a call, from its first to its last column.
 #[derive(Default)]
@@ -55,12 +55,12 @@ impl Drawn {
 
     #[track_caller]
     fn explained(self) {
-        assert_eq!(search(&self.0), Verdict::Explained);
+        assert_eq!(search(&self.0), Linearizability::Explained);
     }
 
     #[track_caller]
     fn unexplained(self, call: usize) {
-        assert_eq!(search(&self.0), Verdict::Never { call });
+        assert_eq!(search(&self.0), Linearizability::Never { call });
     }
 }
 
@@ -277,5 +277,5 @@ fn a_search_that_exceeds_its_limit_reports_that_it_gave_up() {
     let count = Operation::Keys(Request::RequestRange(count));
     let drawn = drawn.call((2, 3), count, Seen::Answer(Response::ResponseRange(shown)));
     assert!(drawn.0.len() < WORK_MAX, "the number of calls alone does not exceed the limit");
-    assert_eq!(search(&drawn.0), Verdict::TooHard);
+    assert_eq!(search(&drawn.0), Linearizability::TooHard);
 }

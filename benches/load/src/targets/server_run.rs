@@ -76,7 +76,7 @@ impl Programs {
 }
 
 /// A running cluster with the data of a store.
-pub(super) struct Turn<'a> {
+pub(super) struct ServerRun<'a> {
     programs: &'a Programs,
     cluster: Cluster,
     pids: Vec<u32>,
@@ -84,7 +84,7 @@ pub(super) struct Turn<'a> {
     measurement: Measurement,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> ServerRun<'a> {
     /// Starts and fills the store that these rows share.
     pub(super) fn start(
         programs: &'a Programs,

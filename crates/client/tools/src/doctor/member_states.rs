@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 
 use super::access::{Access, Contact, Miss, Sample, now_ms};
 use super::metrics::{Counters, Metrics};
-use crate::survey::{ask_all, is_from, out_of_service};
+use crate::member_queries::{ask_all, is_from, out_of_service};
 
 /// The members of a cluster at one time.
 #[derive(Clone, Debug, Default, Serialize)]

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::error;
-use crate::queues::{PROPOSAL_BYTES, Turn};
+use crate::queues::{PROPOSAL_BYTES, QueuePermit};
 use crate::shared::Shared;
 
 /// The most keys of a short read. This many take about a millisecond.
@@ -74,7 +74,7 @@ impl Collected {
 
 /// The turn and the memory of one attempt to read.
 struct Admitted {
-    turn: Turn,
+    turn: QueuePermit,
     grant: Grant,
     allowance: Allowance,
 }
@@ -106,7 +106,7 @@ impl Shared {
         flow: Flow,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
-        let turn = self.long_turn(flow).await?;
+        let turn = self.long_read_permit(flow).await?;
         self.read(move |state| {
             let _turn = turn;
             read(state)
@@ -168,26 +168,26 @@ impl Shared {
     pub(crate) async fn with_memory(
         &self,
         flow: Flow,
-        turn: Turn,
+        turn: QueuePermit,
         purpose: Purpose,
         bytes: usize,
-    ) -> Result<(Turn, Grant), Status> {
+    ) -> Result<(QueuePermit, Grant), Status> {
         if let Ok(grant) = self.handle.memory().try_take(purpose, bytes) {
             return Ok((turn, grant));
         }
         drop(turn);
         let grant = self.take(purpose, bytes).await?;
-        Ok((self.long_turn(flow).await?, grant))
+        Ok((self.long_read_permit(flow).await?, grant))
     }
 
     /// Waits for a turn among the long reads.
-    pub(crate) async fn long_turn(&self, flow: Flow) -> Result<Turn, Status> {
+    pub(crate) async fn long_read_permit(&self, flow: Flow) -> Result<QueuePermit, Status> {
         self.queues.long_reads.enter(flow, 1).await.ok_or_else(too_many_reads)
     }
 
     /// Waits for the caller's turn to hash a password. The name of a user is not proved yet, so it
     /// does not count.
-    pub(crate) async fn login_turn(&self, caller: &Caller) -> Result<Turn, Status> {
+    pub(crate) async fn login_permit(&self, caller: &Caller) -> Result<QueuePermit, Status> {
         self.queues.logins.enter(self.queues.flow(caller, ""), 1).await.ok_or_else(error::busy)
     }
 
@@ -199,7 +199,7 @@ impl Shared {
     #[inline]
     fn propose_in(
         &self,
-        turn: Turn,
+        turn: QueuePermit,
         command: Command,
     ) -> impl Future<Output = Result<Verdict, Status>> + Send {
         let began = Instant::now();
@@ -225,7 +225,7 @@ impl Shared {
         })
     }
 
-    async fn short_turn(&self, flow: Flow) -> Result<Turn, Status> {
+    async fn short_turn(&self, flow: Flow) -> Result<QueuePermit, Status> {
         let lane = &self.queues.short_reads;
         match lane.try_enter(1) {
             Some(turn) => Ok(turn),
@@ -261,7 +261,7 @@ impl Shared {
             }
             (more.min(largest), more.min(largest))
         };
-        let turn = self.long_turn(flow).await?;
+        let turn = self.long_read_permit(flow).await?;
         let ((turn, grant), bytes) = match memory.try_take(purpose, wanted * copies) {
             Ok(grant) => ((turn, grant), wanted),
             Err(_) => (self.with_memory(flow, turn, purpose, least * copies).await?, least),
@@ -280,7 +280,7 @@ impl Shared {
     ) -> Result<Admitted, Status> {
         let (memory, Collected { purpose, copies, bytes_max }) = (self.handle.memory(), collected);
         let attempt = || async move {
-            let turn = self.long_turn(flow).await?;
+            let turn = self.long_read_permit(flow).await?;
             let (turn, mut grant) = self.with_memory(flow, turn, purpose, largest * copies).await?;
             let unused = memory.unused_bytes();
             let bytes = ((unused - unused / SPARED_FRACTION) / copies).min(bytes_max);

@@ -22,8 +22,8 @@ use tracing::{info, warn};
 use units::NodeId;
 
 use crate::facts::{Flags, MemberView, Membership};
+use crate::peer_versions::{self, ProbedPeer};
 use crate::stop::StopReason;
-use crate::survey::{self, Surveyed};
 
 /// The pause between two rounds of a founder that ignores peers. It is a heartbeat's interval, so
 /// a new cluster is hardly delayed.
@@ -66,12 +66,12 @@ pub enum Event {
     /// The answers by their senders, and what the member knew after the last one.
     Listed(Vec<(NodeId, Membership)>, Box<MemberView>),
     /// What the members have answered.
-    Probed(Vec<Surveyed>),
+    Probed(Vec<ProbedPeer>),
 }
 
 /// Looks at the peers of a running member.
 #[derive(Debug)]
-pub struct Oversight {
+pub struct BootstrapCheck {
     flags: Flags,
     /// While the node ignores peers: the members that the answers have named.
     named: Option<BTreeMap<u64, Member>>,
@@ -81,7 +81,7 @@ pub struct Oversight {
     steps: VecDeque<Effect>,
 }
 
-impl Oversight {
+impl BootstrapCheck {
     /// The machine of a member that was started by [`Run`](crate::Effect::Run); `None` if it has a
     /// journal, because it then keeps no promises on its disk.
     #[must_use]
@@ -145,7 +145,7 @@ impl Oversight {
         steps
     }
 
-    fn probed(&mut self, others: &[Surveyed]) -> Option<Effect> {
+    fn probed(&mut self, others: &[ProbedPeer]) -> Option<Effect> {
         let view = self.view.as_ref()?;
         if view.is_open {
             let is_closed = |id: NodeId| {
@@ -156,7 +156,7 @@ impl Oversight {
                 .is_majority(is_closed)
                 .then_some(Effect::Stop(StopReason::LeftOpen));
         }
-        let why = match survey::founding(others).transpose()? {
+        let why = match peer_versions::founding(others).transpose()? {
             Ok(version) if version >= FIRST_LATE_ETCD || !view.was_led() => {
                 info!("version" = %version, "a founder runs etcd; opening the cluster for it");
                 return Some(Effect::OpenForEtcd(version));

@@ -20,7 +20,7 @@ const LOOKS: u32 = 3;
 
 /// Decides when streams end. Checks for a leader as long as this or a clone exists.
 #[derive(Clone)]
-pub(crate) struct Ends {
+pub(crate) struct StreamTerminator {
     /// How long watch streams continue after the member was asked to stop.
     pub(crate) stop_delay: Option<Duration>,
     stopping: watch::Receiver<bool>,
@@ -50,7 +50,7 @@ struct Looks {
     leader_lost: watch::Sender<bool>,
 }
 
-impl Ends {
+impl StreamTerminator {
     /// Starts to check for a leader, on the runtime that this is called from.
     pub(crate) fn new(
         handle: Handle,

@@ -40,7 +40,7 @@ pub enum Others {
 
 /// Another member, and what it has answered.
 #[derive(Clone, Debug)]
-pub struct Surveyed {
+pub struct ProbedPeer {
     /// The member.
     pub member: Member,
     /// Its answer.
@@ -68,7 +68,7 @@ pub enum Finding {
     NotProbed,
 }
 
-impl Surveyed {
+impl ProbedPeer {
     fn program(&self) -> Option<PeerProgram> {
         match self.finding {
             Finding::Runs(program, _) => Some(program),
@@ -116,7 +116,7 @@ impl Surveyed {
     }
 }
 
-impl fmt::Display for Surveyed {
+impl fmt::Display for ProbedPeer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { member, finding } = self;
         write!(f, "member {} at {} {finding}", NodeId(member.id), member.peer_urls.join(","))
@@ -140,13 +140,13 @@ impl fmt::Display for Finding {
 
 /// Decides how a member founds a cluster with these members. Returns the version for which the
 /// cluster is open, or `None` if no founder is known to run etcd.
-pub(crate) fn founding(others: &[Surveyed]) -> Result<Option<Version>, String> {
-    if !others.iter().any(Surveyed::is_open) {
+pub(crate) fn founding(others: &[ProbedPeer]) -> Result<Option<Version>, String> {
+    if !others.iter().any(ProbedPeer::is_open) {
         return Ok(None);
     }
     check_supported(others)?;
     // The cluster will get the lowest version of its members.
-    let version = |other: &Surveyed| match other.program()? {
+    let version = |other: &ProbedPeer| match other.program()? {
         PeerProgram::Etcd(release) => other.open_version().or(Some(release)),
         _ => other.open_version(),
     };
@@ -156,8 +156,8 @@ pub(crate) fn founding(others: &[Surveyed]) -> Result<Option<Version>, String> {
 
 /// Decides how a member with an empty directory joins these members. Returns the version for which
 /// their cluster is open, or `None` if it is closed.
-pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
-    let is_silent = |other: &Surveyed| {
+pub(crate) fn joining(others: &[ProbedPeer]) -> Result<Option<Version>, String> {
+    let is_silent = |other: &ProbedPeer| {
         matches!(
             other.finding,
             Finding::Waiting
@@ -172,7 +172,7 @@ pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
     }
     let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(None) };
     check_supported(others)?;
-    match others.iter().filter_map(Surveyed::open_version).max() {
+    match others.iter().filter_map(ProbedPeer::open_version).max() {
         Some([major, minor, _]) => Ok(Some(Version { major, minor, patch: 0 })),
         None => Err(format!(
             "{open}, but its cluster has no version yet; start this member again when all other \
@@ -183,12 +183,12 @@ pub(crate) fn joining(others: &[Surveyed]) -> Result<Option<Version>, String> {
 
 /// Decides how the directory of etcd is converted while these are the other members. `None` means
 /// that the member must ask again: silence does not prove that etcd has stopped.
-pub(crate) fn converting(others: &[Surveyed], flags: Flags) -> Result<Option<Others>, String> {
+pub(crate) fn converting(others: &[ProbedPeer], flags: Flags) -> Result<Option<Others>, String> {
     // The member leaves the others, so neither their programs nor their failures matter.
     if flags.force_new {
         return Ok(Some(Others::Stopped));
     }
-    let is_closing = |other: &&Surveyed| matches!(other.finding, Finding::Closing);
+    let is_closing = |other: &&ProbedPeer| matches!(other.finding, Finding::Closing);
     if let Some(closed) = others.iter().find(|other| other.has_closed() || is_closing(other)) {
         if let Some(open) = others.iter().find(|other| other.is_open()) {
             warn!(
@@ -207,7 +207,7 @@ pub(crate) fn converting(others: &[Surveyed], flags: Flags) -> Result<Option<Oth
     }
     // A closed cluster would leave that member out. It has decided, so it waits for no other one.
     // Its notice does not suffice to follow it, because its conversion can still be refused.
-    if others.iter().any(Surveyed::is_opening) {
+    if others.iter().any(ProbedPeer::is_opening) {
         return Ok(None);
     }
     // Without etcd's protocol, only the closed conversion exists.
@@ -219,9 +219,9 @@ pub(crate) fn converting(others: &[Surveyed], flags: Flags) -> Result<Option<Oth
     Ok((cannot_ask || 2 * waiting > 1 + voters().count()).then_some(Others::Stopped))
 }
 
-/// Keeps the finding of each member that was opening in the `earlier` survey, until it answers
+/// Keeps the finding of each member that was opening in the `earlier` probe, until it answers
 /// again. Such a member is silent between its conversion and its start.
-pub(crate) fn remember_opening(others: &mut [Surveyed], earlier: &[Surveyed]) {
+pub(crate) fn remember_opening(others: &mut [ProbedPeer], earlier: &[ProbedPeer]) {
     for other in others {
         let id = other.member.id;
         let was_opening = earlier.iter().any(|one| one.member.id == id && one.is_opening());
@@ -246,7 +246,7 @@ pub(crate) fn outdated_etcd(id: NodeId, release: [u16; 3]) -> String {
 }
 
 /// Checks that this member can run beside the members of an open cluster.
-fn check_supported(others: &[Surveyed]) -> Result<(), String> {
+fn check_supported(others: &[ProbedPeer]) -> Result<(), String> {
     let is_supported = |[major, minor, _]: [u16; 3]| (OLDEST..=NEWEST).contains(&[major, minor]);
     let supported = || {
         let dotted = |[major, minor]: [u16; 2]| format!("{major}.{minor}");
@@ -272,7 +272,7 @@ fn check_supported(others: &[Surveyed]) -> Result<(), String> {
 }
 
 /// The members and their findings, in one line.
-pub(crate) fn list(others: &[Surveyed]) -> String {
+pub(crate) fn list(others: &[ProbedPeer]) -> String {
     others.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }
 

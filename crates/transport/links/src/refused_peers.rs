@@ -17,9 +17,9 @@ const REFUSED_MAX: usize = 64;
 /// - There are at most [`REFUSED_MAX`]. To make room for another one, one is forgotten, and its
 ///   next refusal is logged again.
 #[derive(Debug, Default)]
-pub(crate) struct Verdicts(BTreeMap<(ClusterId, NodeId), Refusal>);
+pub(crate) struct RefusedPeers(BTreeMap<(ClusterId, NodeId), Refusal>);
 
-impl Verdicts {
+impl RefusedPeers {
     /// Records a verdict. Returns whether it differs from the caller's previous one. A caller
     /// without a previous verdict counts as admitted.
     pub(crate) fn is_news(&mut self, caller: &Introduction, verdict: Result<(), Refusal>) -> bool {
@@ -36,7 +36,7 @@ impl Verdicts {
 mod tests {
     use units::{ClusterId, NodeId};
 
-    use super::{REFUSED_MAX, Verdicts};
+    use super::{REFUSED_MAX, RefusedPeers};
     use crate::{Introduction, Refusal};
 
     fn caller(cluster: u64, from: u64) -> Introduction {
@@ -46,25 +46,25 @@ mod tests {
 
     #[test]
     fn each_change_is_reported_once() {
-        let mut verdicts = Verdicts::default();
+        let mut refused_peers = RefusedPeers::default();
         let foreign = Err(Refusal::AnotherCluster);
-        assert!(!verdicts.is_news(&caller(1, 2), Ok(())), "it was never refused");
+        assert!(!refused_peers.is_news(&caller(1, 2), Ok(())), "it was never refused");
         for caller in [caller(9, 2), caller(9, 3), caller(8, 2)] {
-            assert!(verdicts.is_news(&caller, foreign));
-            assert!(!verdicts.is_news(&caller, foreign));
+            assert!(refused_peers.is_news(&caller, foreign));
+            assert!(!refused_peers.is_news(&caller, foreign));
         }
-        assert!(verdicts.is_news(&caller(9, 2), Err(Refusal::Removed)), "for another reason");
-        assert!(verdicts.is_news(&caller(9, 2), Ok(())));
-        assert!(!verdicts.is_news(&caller(9, 2), Ok(())));
-        assert!(verdicts.is_news(&caller(9, 2), foreign), "it was admitted in between");
+        assert!(refused_peers.is_news(&caller(9, 2), Err(Refusal::Removed)), "for another reason");
+        assert!(refused_peers.is_news(&caller(9, 2), Ok(())));
+        assert!(!refused_peers.is_news(&caller(9, 2), Ok(())));
+        assert!(refused_peers.is_news(&caller(9, 2), foreign), "it was admitted in between");
     }
 
     #[test]
     fn the_memory_is_bounded() {
-        let mut verdicts = Verdicts::default();
+        let mut refused_peers = RefusedPeers::default();
         for from in 0..1000 {
-            assert!(verdicts.is_news(&caller(9, from), Err(Refusal::Unknown)));
+            assert!(refused_peers.is_news(&caller(9, from), Err(Refusal::Unknown)));
         }
-        assert_eq!(verdicts.0.len(), REFUSED_MAX);
+        assert_eq!(refused_peers.0.len(), REFUSED_MAX);
     }
 }

@@ -43,14 +43,14 @@ pub(crate) fn level(answers: &Answers, id: NodeId) -> Option<Level> {
 }
 
 /// A question to several members.
-pub(crate) struct Survey {
+pub(crate) struct Broadcast {
     question: Question,
     until: Time,
     asked: BTreeMap<NodeId, TaskId>,
     answers: Answers,
 }
 
-impl Survey {
+impl Broadcast {
     pub(crate) fn begin(
         io: &mut Io,
         members: impl IntoIterator<Item = NodeId>,

@@ -31,7 +31,7 @@ use crate::facts::Membership;
 
 /// What a data directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holding {
+pub enum DataDirState {
     /// No member.
     Nothing,
     /// An engine whose log is lost.
@@ -77,7 +77,7 @@ pub struct ClusterReport {
 
 /// The answers of one round.
 #[derive(Clone, Debug)]
-pub struct Canvass {
+pub struct DiscoveryRound {
     /// The peer URLs of this member.
     pub urls: Vec<String>,
     /// The timeline of its data.
@@ -90,7 +90,7 @@ pub struct Canvass {
 
 /// What follows from a round.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Course {
+pub(crate) enum JoinDecision {
     Continue,
     Enlist(String),
     Found(Vec<Member>),
@@ -101,11 +101,11 @@ pub(crate) enum Course {
     Wait(String),
 }
 
-impl Canvass {
+impl DiscoveryRound {
     /// Whether a quorum of this member's cluster says that it is no member.
     #[must_use]
     pub fn excludes(&self, own: Identity) -> bool {
-        matches!(self.decide(Holding::Log(own)), Course::Retire | Course::SetAside)
+        matches!(self.decide(DataDirState::Log(own)), JoinDecision::Retire | JoinDecision::SetAside)
     }
 
     /// Whether the cluster was forced or restored, and this member has never had a timeline.
@@ -114,42 +114,47 @@ impl Canvass {
             && self.running().any(|(_, it)| !it.timeline.ancestors.is_empty())
     }
 
-    pub(crate) fn decide(&self, holding: Holding) -> Course {
+    pub(crate) fn decide(&self, dir_state: DataDirState) -> JoinDecision {
         let is_own = |report: &ClusterReport| {
-            holding == Holding::Nothing || accepts_removal(&self.timeline, &report.timeline)
+            dir_state == DataDirState::Nothing || accepts_removal(&self.timeline, &report.timeline)
         };
         let current = || self.running().filter(|(_, report)| report.has_quorum && is_own(report));
         let Some((address, report)) = current().max_by_key(|(_, report)| report.admits) else {
-            let course = (holding == Holding::Nothing).then(|| self.without_quorum()).flatten();
-            return course.unwrap_or_else(|| Course::Wait(self.missing(holding)));
+            let decision =
+                (dir_state == DataDirState::Nothing).then(|| self.without_quorum()).flatten();
+            return decision.unwrap_or_else(|| JoinDecision::Wait(self.missing(dir_state)));
         };
         let cluster = ClusterId(report.cluster);
         let differs = |other: &ClusterReport| {
             other.cluster != cluster.0 || other.timeline.compare(&report.timeline).differs()
         };
         if let Some((other, _)) = current().find(|(_, other)| differs(other)) {
-            return Course::Wait(format!("one cluster: {address} and {other} run different ones"));
+            return JoinDecision::Wait(format!(
+                "one cluster: {address} and {other} run different ones"
+            ));
         }
-        match holding {
-            Holding::Nothing => match self.place_in(report) {
+        match dir_state {
+            DataDirState::Nothing => match self.place_in(report) {
                 Some(own) => take_place(report, own),
-                None => Course::Enlist(address.clone()),
+                None => JoinDecision::Enlist(address.clone()),
             },
-            Holding::Engine => Course::SetAside,
-            Holding::Log(own) if own.cluster != cluster => Course::Wait(format!(
+            DataDirState::Engine => JoinDecision::SetAside,
+            DataDirState::Log(own) if own.cluster != cluster => JoinDecision::Wait(format!(
                 "cluster {}: {address} runs cluster {cluster}; to join that one, move this \
                  member's data directory away",
                 own.cluster
             )),
-            Holding::Log(own) if report.members.iter().any(|it| it.id == own.node.0) => {
-                Course::Continue
+            DataDirState::Log(own) if report.members.iter().any(|it| it.id == own.node.0) => {
+                JoinDecision::Continue
             }
-            Holding::Log(own) if report.replaced.contains(&own.node.0) => Course::SetAside,
-            Holding::Log(_) => Course::Retire,
+            DataDirState::Log(own) if report.replaced.contains(&own.node.0) => {
+                JoinDecision::SetAside
+            }
+            DataDirState::Log(_) => JoinDecision::Retire,
         }
     }
 
-    fn without_quorum(&self) -> Option<Course> {
+    fn without_quorum(&self) -> Option<JoinDecision> {
         let of_founders: Option<Vec<_>> = self.founders.iter().map(|url| self.at(url)).collect();
         let of_founders = of_founders?;
         // A founder that has just taken its place has no list yet.
@@ -168,7 +173,7 @@ impl Canvass {
         let founders = founders.collect::<Result<_, _>>().ok()?;
         // Other machines may have replaced the founders as voters.
         let all_answer = self.answers.iter().all(|(_, answer)| answer.is_ok());
-        (is_first && all_answer && !self.has_seen_data()).then_some(Course::Found(founders))
+        (is_first && all_answer && !self.has_seen_data()).then_some(JoinDecision::Found(founders))
     }
 
     /// The member that a founder would be, or what keeps it from founding.
@@ -194,7 +199,7 @@ impl Canvass {
     }
 
     /// What the member waits for, with each answer.
-    fn missing(&self, holding: Holding) -> String {
+    fn missing(&self, dir_state: DataDirState) -> String {
         let describe = |(url, answer): &(String, Result<Presence, String>)| match answer {
             Ok(Presence::Empty { .. }) if !self.founders.contains(url) => format!("{url} is empty"),
             Ok(presence) => match self.founder(url, presence) {
@@ -204,7 +209,7 @@ impl Canvass {
             Err(why) => format!("{url} does not answer ({why})"),
         };
         let what = match self.founders.first() {
-            Some(first) if holding == Holding::Nothing && !self.has_seen_data() => {
+            Some(first) if dir_state == DataDirState::Nothing && !self.has_seen_data() => {
                 format!("{first} to found the cluster, when all machines are empty")
             }
             _ if self.running().next().is_some() => "a cluster with a quorum; if that is lost for \
@@ -236,9 +241,9 @@ impl Canvass {
     }
 }
 
-fn take_place(report: &ClusterReport, own: &Member) -> Course {
+fn take_place(report: &ClusterReport, own: &Member) -> JoinDecision {
     let (cluster, members) = (ClusterId(report.cluster), report.members.clone());
-    Course::TakePlace(Membership { cluster, members }, NodeId(own.id))
+    JoinDecision::TakePlace(Membership { cluster, members }, NodeId(own.id))
 }
 
 #[cfg(test)]
@@ -251,7 +256,7 @@ mod tests {
     /// The round of machine `own`. A letter describes each machine from 1 on: `e`mpty, `s`ilent,
     /// `o`ccupied, with other `f`ounders, or running a `n`ew cluster, one with a `q`uorum, or one
     /// that has `l`ost it. The first three are the founders and the members.
-    fn round(own: u64, letters: &str) -> Canvass {
+    fn round(own: u64, letters: &str) -> DiscoveryRound {
         let founders: Vec<String> = (1..=3).map(|id| id.to_string()).collect();
         let answer = |(id, letter): (u64, char)| {
             let member = |id: u64| Member {
@@ -279,7 +284,12 @@ mod tests {
             (id.to_string(), answer)
         };
         let answers = (1..).zip(letters.chars()).map(answer).collect();
-        Canvass { urls: vec![own.to_string()], timeline: Timeline::default(), founders, answers }
+        DiscoveryRound {
+            urls: vec![own.to_string()],
+            timeline: Timeline::default(),
+            founders,
+            answers,
+        }
     }
 
     #[test]
@@ -287,8 +297,9 @@ mod tests {
         let (letters, mut founding) = (['e', 's', 'o', 'f', 'n', 'q', 'l'], Vec::new());
         for number in 0..7_usize.pow(4) {
             let word: String = [1, 7, 49, 343].iter().map(|it| letters[number / it % 7]).collect();
-            let founds =
-                |own: &u64| matches!(round(*own, &word).decide(Holding::Nothing), Course::Found(_));
+            let founds = |own: &u64| {
+                matches!(round(*own, &word).decide(DataDirState::Nothing), JoinDecision::Found(_))
+            };
             founding.extend((1..=4).filter(founds).map(|own| format!("{own} {word}")));
         }
         assert_eq!(founding, ["1 eeee", "1 eeef"]);
@@ -296,33 +307,36 @@ mod tests {
 
     #[test]
     fn no_data_is_repaired_or_set_aside_for_another_timeline() {
-        let round = Canvass { timeline: "b".parse().unwrap(), ..round(2, "qoq") };
+        let round = DiscoveryRound { timeline: "b".parse().unwrap(), ..round(2, "qoq") };
         let logs = [2, 8, 9].map(|id| Identity { node: NodeId(id), cluster: ClusterId(7) });
-        for holding in logs.map(Holding::Log).into_iter().chain([Holding::Engine]) {
-            assert!(matches!(round.decide(holding), Course::Wait(_)), "{holding:?}");
+        for dir_state in logs.map(DataDirState::Log).into_iter().chain([DataDirState::Engine]) {
+            assert!(matches!(round.decide(dir_state), JoinDecision::Wait(_)), "{dir_state:?}");
         }
     }
 
     #[test]
     fn a_member_follows_only_a_quorum_or_a_complete_founding() {
         let log = |node, cluster| {
-            Holding::Log(Identity { node: NodeId(node), cluster: ClusterId(cluster) })
+            DataDirState::Log(Identity { node: NodeId(node), cluster: ClusterId(cluster) })
         };
-        for (own, letters, holding, expected) in [
-            (2, "nee", Holding::Nothing, "TakePlace"),
-            (2, "nes", Holding::Nothing, "Wait"),
-            (2, "nel", Holding::Nothing, "Wait"),
-            (2, "lee", Holding::Nothing, "Wait"),
-            (2, "qes", Holding::Nothing, "TakePlace"),
-            (4, "sqse", Holding::Nothing, "Enlist"),
+        for (own, letters, dir_state, expected) in [
+            (2, "nee", DataDirState::Nothing, "TakePlace"),
+            (2, "nes", DataDirState::Nothing, "Wait"),
+            (2, "nel", DataDirState::Nothing, "Wait"),
+            (2, "lee", DataDirState::Nothing, "Wait"),
+            (2, "qes", DataDirState::Nothing, "TakePlace"),
+            (4, "sqse", DataDirState::Nothing, "Enlist"),
             (2, "qoq", log(2, 7), "Continue"),
             (2, "qoq", log(8, 7), "SetAside"),
             (2, "lol", log(8, 7), "Wait"),
             (2, "qoq", log(8, 6), "Wait"),
             (2, "qoq", log(9, 7), "Retire"),
         ] {
-            let course = format!("{:?}", round(own, letters).decide(holding));
-            assert!(course.starts_with(expected), "{own} in {letters} with {holding:?}: {course}");
+            let decision = format!("{:?}", round(own, letters).decide(dir_state));
+            assert!(
+                decision.starts_with(expected),
+                "{own} in {letters} with {dir_state:?}: {decision}"
+            );
         }
     }
 }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::{Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
-use lifecycle::survey::{Finding, Surveyed};
-use lifecycle::{Membership, Notice};
+use lifecycle::peer_versions::{Finding, ProbedPeer};
+use lifecycle::{ConversionStatus, Membership};
 use recovery::Timeline;
 use recovery::fencing::TimelineReport;
 use state::Member;
@@ -28,7 +28,7 @@ use crate::parts::TransportPart;
 /// Limit of an answer, in bytes. It has room for thousands of members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// The cluster whose members count in a survey.
+/// The cluster whose members count in a probe.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "transport-etcd"), expect(dead_code, reason = "nothing probes"))]
 pub(crate) enum Expected {
@@ -44,12 +44,12 @@ impl Expected {
 }
 
 /// The text with which a member answers all requests of its peers. They compare it.
-pub(crate) fn text_of(notice: Notice) -> &'static str {
-    match notice {
-        Notice::Starting => "etcdd has not started yet",
-        Notice::Waiting => "etcdd waits for the other members before its conversion",
-        Notice::Closing => "etcdd converts its directory for a closed cluster",
-        Notice::Opening => "etcdd converts its directory for an open cluster",
+pub(crate) fn text_of(status: ConversionStatus) -> &'static str {
+    match status {
+        ConversionStatus::Starting => "etcdd has not started yet",
+        ConversionStatus::Waiting => "etcdd waits for the other members before its conversion",
+        ConversionStatus::Closing => "etcdd converts its directory for a closed cluster",
+        ConversionStatus::Opening => "etcdd converts its directory for an open cluster",
     }
 }
 
@@ -85,12 +85,12 @@ pub(crate) async fn programs(
     members: Vec<Member>,
     expected: &Expected,
     reach: &Reach<'_>,
-) -> Vec<Surveyed> {
+) -> Vec<ProbedPeer> {
     let mut probes = Vec::new();
     for member in members {
         probes.push(async move {
             let finding = probe(&member.peer_urls, expected, reach, reach.timeout).await;
-            Surveyed { member, finding }
+            ProbedPeer { member, finding }
         });
     }
     join_all(probes).await
@@ -162,13 +162,19 @@ async fn probe(
         let prober = Prober::new(reach.tls, timeout, reach.local_address).expecting(expected);
         return match prober.probe(urls).await {
             Ok(probed) => Finding::Runs(probed.program, probed.cluster_version),
-            Err(ProbeError::Unavailable(notice)) if notice == text_of(Notice::Waiting) => {
+            Err(ProbeError::Unavailable(status))
+                if status == text_of(ConversionStatus::Waiting) =>
+            {
                 Finding::Waiting
             }
-            Err(ProbeError::Unavailable(notice)) if notice == text_of(Notice::Closing) => {
+            Err(ProbeError::Unavailable(status))
+                if status == text_of(ConversionStatus::Closing) =>
+            {
                 Finding::Closing
             }
-            Err(ProbeError::Unavailable(notice)) if notice == text_of(Notice::Opening) => {
+            Err(ProbeError::Unavailable(status))
+                if status == text_of(ConversionStatus::Opening) =>
+            {
                 Finding::Opening
             }
             Err(ProbeError::Absent(why) | ProbeError::Unavailable(why)) => Finding::Absent(why),

@@ -7,8 +7,8 @@ use client::{Client, Code, Consistency, Error, Reason};
 use proto::etcdserverpb::{Member, MemberListResponse, StatusResponse};
 use proto::migratepb::{self, MemberProgram};
 
+use crate::member_queries::{ask_all, is_from, out_of_service};
 use crate::shell::endpoints_flag;
-use crate::survey::{ask_all, is_from, out_of_service};
 
 /// Enough for a member to hash 8 GiB.
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -113,8 +113,8 @@ impl fmt::Display for Program {
 }
 
 /// All members of a cluster.
-pub(super) struct Survey {
-    pub(super) members: Vec<Surveyed>,
+pub(super) struct ClusterInventory {
+    pub(super) members: Vec<InventoryEntry>,
     /// A member that runs etcdd. It is a learner only if no voter that answers runs etcdd.
     pub(super) etcdd: Option<Contact>,
     /// The version of etcd for which that member says that the cluster is open.
@@ -123,7 +123,7 @@ pub(super) struct Survey {
     pub(super) flags: Vec<String>,
 }
 
-pub(super) struct Surveyed {
+pub(super) struct InventoryEntry {
     pub(super) listed: Member,
     pub(super) program: Program,
     /// `None` if the member answers at no known endpoint.
@@ -139,7 +139,7 @@ pub(super) struct Contact {
     pub(super) status: StatusResponse,
 }
 
-impl Survey {
+impl ClusterInventory {
     /// Asks all members for their status. Each one that answers counts as etcd.
     pub(super) async fn take(
         client: &Client,
@@ -156,14 +156,14 @@ impl Survey {
             return Err(error.clone().into());
         }
         let cluster = list.header.unwrap_or_default().cluster_id;
-        let surveyed = |listed: Member| {
+        let entry = |listed: Member| {
             let mut contacts = answers.iter().flatten();
             let contact = contacts.find(|one| is_from(&one.status, cluster, listed.id));
             let version = contact.map(|contact| contact.status.version.clone());
             let program = version.map_or(Program::Unreachable, Program::Etcd);
-            Surveyed { listed, program, contact: contact.cloned() }
+            InventoryEntry { listed, program, contact: contact.cloned() }
         };
-        let members = list.members.into_iter().map(surveyed).collect();
+        let members = list.members.into_iter().map(entry).collect();
         let flags = match options.etcdctl_flags.is_empty() {
             true => vec![endpoints_flag(client.endpoints())],
             false => options.etcdctl_flags.clone(),

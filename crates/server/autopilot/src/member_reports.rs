@@ -55,7 +55,7 @@ pub(crate) struct ConnectedClient {
 }
 
 /// Each member with its report, or with the reason why there is none.
-pub(crate) type Survey = Vec<(Member, Result<MemberReport, String>)>;
+pub(crate) type MemberReports = Vec<(Member, Result<MemberReport, String>)>;
 
 #[derive(Deserialize, Serialize)]
 struct ReportRequest {
@@ -65,7 +65,7 @@ struct ReportRequest {
 }
 
 /// Asks the members in the order of their names. Each checks the `proposed` shared settings.
-pub(crate) async fn all(pilot: &Pilot, proposed: Option<&Variables>) -> Survey {
+pub(crate) async fn all(pilot: &Pilot, proposed: Option<&Variables>) -> MemberReports {
     let config = &pilot.config;
     let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
         .with_connect_timeout(config.connect_timeout());
@@ -98,10 +98,10 @@ pub(crate) async fn all(pilot: &Pilot, proposed: Option<&Variables>) -> Survey {
 
 /// Whether the reports of a majority of the voters meet a condition.
 pub(crate) fn has_majority(
-    survey: &Survey,
+    reports: &MemberReports,
     meets: impl Fn(&Member, &MemberReport) -> bool,
 ) -> bool {
-    let voters = || survey.iter().filter(|(member, _)| !member.is_learner);
+    let voters = || reports.iter().filter(|(member, _)| !member.is_learner);
     let fitting =
         voters().filter(|(member, report)| report.as_ref().is_ok_and(|it| meets(member, it)));
     2 * fitting.count() > voters().count()

@@ -4,14 +4,14 @@
 use autopilot::backups;
 use autopilot::presence;
 use config::{Config, Error};
-use lifecycle::canvass::{Holding, Presence};
+use lifecycle::discovery::{DataDirState, Presence};
 use lifecycle::{Effect, Event, Origin};
 use raftlog::Identity;
 use state::Member;
 use units::NodeId;
 use urls::{Urls, ids};
 
-use super::notice::PeerPort;
+use super::early_peer_port::PeerPort;
 use crate::plan::Plan;
 
 pub(super) async fn carry_out(
@@ -23,13 +23,17 @@ pub(super) async fn carry_out(
     let mut show = |presence| port.show(presence, plan.security.peers.as_ref());
     let occupied = |what: &str| Presence::Occupied(what.to_owned());
     Ok(match effect {
-        Effect::Canvass(holding) => {
-            show(match holding {
-                Holding::Nothing if plan.data.has_former_data() => occupied("has member.replaced"),
-                Holding::Nothing => presence::empty(config),
-                Holding::Engine | Holding::Log(_) => occupied("has data, and waits too"),
+        Effect::FindCluster(dir_state) => {
+            show(match dir_state {
+                DataDirState::Nothing if plan.data.has_former_data() => {
+                    occupied("has member.replaced")
+                }
+                DataDirState::Nothing => presence::empty(config),
+                DataDirState::Engine | DataDirState::Log(_) => occupied("has data, and waits too"),
             })?;
-            Event::Canvassed(presence::canvass(config, &connector).await.map_err(Error::Bootstrap)?)
+            Event::RoundFinished(
+                presence::discover(config, &connector).await.map_err(Error::Bootstrap)?,
+            )
         }
         Effect::Enlist(contact) => presence::enlist(config, &connector, &contact)
             .await

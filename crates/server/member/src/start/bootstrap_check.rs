@@ -1,20 +1,20 @@
-//! Carries out the effects of [`lifecycle::oversight`].
+//! Carries out the effects of [`lifecycle::bootstrap_check`].
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use host::Handle;
 use lifecycle::MemberView;
-use lifecycle::oversight::{Effect, Event, Oversight};
+use lifecycle::bootstrap_check::{BootstrapCheck, Effect, Event};
 use proto::ApplyRule;
 use tokio::time::sleep;
 use units::NodeId;
 
-use crate::ask::{self, Expected};
+use crate::peer_client::{self, Expected};
 use crate::plan::Plan;
 
 /// Runs until it has stopped the member, or is dropped.
-pub(super) async fn run(mut machine: Oversight, plan: Arc<Plan>, handle: Handle) {
+pub(super) async fn run(mut machine: BootstrapCheck, plan: Arc<Plan>, handle: Handle) {
     let mut event = Event::Done;
     loop {
         let effect = machine.next(std::mem::replace(&mut event, Event::Done));
@@ -28,7 +28,8 @@ pub(super) async fn run(mut machine: Oversight, plan: Arc<Plan>, handle: Handle)
             }
             Effect::AskMembers(members) => {
                 let (reach, own) = (plan.reach(), handle.peek(|it| Arc::clone(it.timeline())));
-                let lists = join_all(members.iter().map(|it| ask::list_of(it, &own, &reach)));
+                let lists =
+                    join_all(members.iter().map(|it| peer_client::list_of(it, &own, &reach)));
                 let lists = members.iter().zip(lists.await);
                 let lists = lists.filter_map(|(member, list)| Some((NodeId(member.id), list?)));
                 event = Event::Listed(lists.collect(), view(&handle));
@@ -36,7 +37,8 @@ pub(super) async fn run(mut machine: Oversight, plan: Arc<Plan>, handle: Handle)
             Effect::Trust(peer) => handle.trust(peer),
             Effect::Probe(members) => {
                 let expected = Expected::Id(handle.identity().cluster);
-                event = Event::Probed(ask::programs(members, &expected, &plan.reach()).await);
+                event =
+                    Event::Probed(peer_client::programs(members, &expected, &plan.reach()).await);
             }
             Effect::OpenForEtcd(version) => handle.open_for_founder(version),
             Effect::Stop(reason) => return handle.abort(reason),

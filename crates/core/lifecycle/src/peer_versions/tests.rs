@@ -8,17 +8,17 @@ use transport::{PeerProgram, Standing};
 use units::NodeId;
 
 use super::{
-    Finding, Others, Surveyed, converting, founding, joining, outdated_etcd, remember_opening,
+    Finding, Others, ProbedPeer, converting, founding, joining, outdated_etcd, remember_opening,
 };
 use crate::facts::Flags;
 
-fn others(findings: impl IntoIterator<Item = Finding>) -> Vec<Surveyed> {
-    let surveyed = |(finding, id): (Finding, u64)| {
+fn others(findings: impl IntoIterator<Item = Finding>) -> Vec<ProbedPeer> {
+    let peer = |(finding, id): (Finding, u64)| {
         let (peer_urls, name) = (vec![format!("http://127.0.0.1:{id}")], String::new());
         let member = Member { id, peer_urls, is_learner: false, name, client_urls: Vec::new() };
-        Surveyed { member, finding }
+        ProbedPeer { member, finding }
     };
-    findings.into_iter().zip(1..).map(surveyed).collect()
+    findings.into_iter().zip(1..).map(peer).collect()
 }
 
 fn etcd(minor: u16, patch: u16) -> Finding {
@@ -118,7 +118,7 @@ fn the_conversion_is_open_only_beside_suitable_members() {
 #[test]
 fn the_conversion_waits_until_a_member_runs_or_a_majority_has_left_etcd() {
     let decide =
-        |others: &[Surveyed]| converting(others, Flags::default()).expect("none is refused");
+        |others: &[ProbedPeer]| converting(others, Flags::default()).expect("none is refused");
     assert_eq!(decide(&others([absent(), absent()])), None);
     assert_eq!(decide(&others([absent(), failed()])), None);
     assert_eq!(decide(&others([Finding::Waiting, absent(), absent()])), None);
@@ -175,7 +175,7 @@ fn an_outdated_etcd_is_named_unless_it_is_allowed() {
     let named = "member 2 at http://127.0.0.1:2 runs etcd 3.5.1";
     assert_eq!(outdated(Flags::default()).as_deref(), Some(named));
     assert_eq!(outdated(Flags { allows_outdated_etcd: true, ..Flags::default() }), None);
-    let releases: Vec<_> = others.iter().map(Surveyed::outdated_release).collect();
+    let releases: Vec<_> = others.iter().map(ProbedPeer::outdated_release).collect();
     assert_eq!(releases, [None, Some([3, 5, 1])]);
     let remedy = "upgrade it to etcd 3.5.30 or later, or set --unsafe-allow-outdated-etcd";
     assert!(outdated_etcd(NodeId(2), [3, 5, 1]).ends_with(remedy));

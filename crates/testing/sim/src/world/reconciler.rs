@@ -51,14 +51,14 @@ impl World {
     /// Gives up the change of a member that has stopped leading, as `host` does.
     pub(super) fn withdraw_change(&mut self, id: NodeId) {
         let Some(tasks) = self.tasks.get(&id) else { return };
-        let open = tasks.tickets.iter().find(|(_, task)| Some(**task) == tasks.steering.change);
+        let open = tasks.tickets.iter().find(|(_, task)| Some(**task) == tasks.reconciler.change);
         if let Some((&ticket, _)) = open {
             self.soon(id, self.parameters.wake.clone(), MemberEvent::Timeout(ticket));
         }
     }
 
     /// Records and checks a task that begins.
-    pub(super) fn check_steering(
+    pub(super) fn check_reconciler(
         &mut self,
         id: NodeId,
         task: TaskId,
@@ -68,7 +68,7 @@ impl World {
             return Ok(());
         };
         let tasks = self.tasks.entry(id).or_default();
-        let record = &mut tasks.steering;
+        let record = &mut tasks.reconciler;
         match *what {
             Task::Ask { to, question: Question::Candidacy(()) } => {
                 record.version = state.registry().version as usize;
@@ -95,7 +95,7 @@ impl World {
 
     /// Records the result of a task, if that is a question of a round.
     pub(super) fn record_answer(&mut self, id: NodeId, task: TaskId, result: &TaskResult) {
-        let record = &mut self.tasks.entry(id).or_default().steering;
+        let record = &mut self.tasks.entry(id).or_default().reconciler;
         let peer = record.asked.remove(&task).filter(|_| result.is_ok());
         record.silent_since.extend(peer.map(|peer| (peer, self.now)));
     }
@@ -121,13 +121,13 @@ impl World {
     }
 
     /// What the autopilot of a healed cluster has yet to do.
-    pub(crate) fn steering_left(&self, state: &Published) -> Option<&'static str> {
+    pub(crate) fn pending_reconciliation(&self, state: &Published) -> Option<&'static str> {
         let voters = &state.conf_state.voters;
         let Some(leader) = self.leader(voters) else { return Some("elect a leader") };
         // A member that has led yields for a minute.
         let claims = |id: &NodeId| {
             self.priority(*id) > self.priority(leader)
-                && !self.tasks.get(id).is_some_and(|tasks| tasks.steering.has_led)
+                && !self.tasks.get(id).is_some_and(|tasks| tasks.reconciler.has_led)
         };
         if state.members.current.keys().any(|id| self.members[id].lost) {
             Some("remove a lost member")
@@ -148,7 +148,7 @@ impl World {
     ) -> Result<(), Violation> {
         ensure!(member != id, "{id} removes itself");
         ensure!(state.registry().replaced.contains(&member.0), "{id} removes {member} for good");
-        let (record, voters) = (&self.tasks[&id].steering, &state.conf_state.voters);
+        let (record, voters) = (&self.tasks[&id].reconciler, &state.conf_state.voters);
         // The operator may have changed the number during the round.
         let mut wanted = self.checks.model.wanted_voters[record.version..].iter();
         if voters.contains(&member) && wanted.any(|wanted| (1..voters.len()).contains(wanted)) {

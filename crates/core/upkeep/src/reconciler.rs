@@ -18,12 +18,12 @@ use tracing::{info, warn};
 use units::{Index, NodeId, Term, Time};
 
 use self::rules::{Health, Reason, Situation, Step};
+use crate::broadcast::{Answers, Broadcast, is_unknown};
 use crate::effect::{Output, Task, TaskId};
 use crate::facts::{Facts, Pause};
 use crate::incident::Incident;
 use crate::io::Io;
 use crate::question::{Answer, Candidacy, Question};
-use crate::survey::{Answers, Survey, is_unknown};
 
 /// The pause between two rounds. A healthy member lags by less.
 pub(crate) const ROUND: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const YIELDS_FOR: Duration = Duration::from_secs(60);
 
 /// The state of the duty.
 #[derive(Default)]
-pub(crate) struct Steering {
+pub(crate) struct Reconciler {
     pause: Pause,
     phase: Phase,
     /// The term and the commit index of the last round.
@@ -51,7 +51,7 @@ pub(crate) struct Steering {
 enum Phase {
     #[default]
     Pausing,
-    Asking(Survey),
+    Asking(Broadcast),
     ReadingStatus(Answers, TaskId),
     Deciding,
     Acting(TaskId, Option<Incident>, Reason),
@@ -68,7 +68,7 @@ pub(crate) fn candidacy(io: &Io, facts: &Facts) -> Candidacy {
     }
 }
 
-impl Steering {
+impl Reconciler {
     /// Whether the next step changes nothing in the cluster.
     pub(crate) fn is_waiting(&self) -> bool {
         !matches!(self.phase, Phase::Deciding)
@@ -87,9 +87,11 @@ impl Steering {
                 self.pause.wait(io, facts, Some(ROUND))?;
                 self.members = Arc::clone(&facts.state.members);
                 self.settled = connections(facts);
-                Phase::Asking(Survey::begin(io, facts.members(), Question::Candidacy(())))
+                Phase::Asking(Broadcast::begin(io, facts.members(), Question::Candidacy(())))
             }
-            Phase::Asking(survey) => Phase::ReadingStatus(survey.wait(io)?, io.run(Task::Status)),
+            Phase::Asking(broadcast) => {
+                Phase::ReadingStatus(broadcast.wait(io)?, io.run(Task::Status))
+            }
             Phase::ReadingStatus(answers, task) => match io.result(*task)? {
                 Ok(Output::Status(status)) => {
                     let answers = core::mem::take(answers);

@@ -12,15 +12,15 @@ use autopilot::{enrolment, presence};
 use axum::Router;
 use axum::http::StatusCode;
 use config::Config;
-use lifecycle::Notice;
-use lifecycle::canvass::Presence;
+use lifecycle::ConversionStatus;
+use lifecycle::discovery::Presence;
 use listen::{BindError, Bound, Ports, Workers};
 use tls::Acceptor;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use urls::Urls;
 
-use crate::ask::text_of;
+use crate::peer_client::text_of;
 use crate::serving::{ports, with_guests};
 
 /// Without these headers, a peer would take the notice for a malformed message of gRPC.
@@ -34,7 +34,7 @@ pub(super) struct PeerPort {
     ports: Ports,
     /// The addresses, while they are not served.
     bound: Option<Bound>,
-    notice: watch::Sender<Notice>,
+    status: watch::Sender<ConversionStatus>,
     presence: watch::Sender<Presence>,
     /// The page that shows the presence.
     page: Router,
@@ -46,7 +46,8 @@ pub(super) struct PeerPort {
 impl PeerPort {
     pub(super) fn new(bound: Bound, config: &Config) -> Self {
         let (urls, ports) = (config.listen_peer_urls.clone(), ports(config));
-        let (notice, stop) = (watch::Sender::new(Notice::Starting), watch::Sender::new(false));
+        let (status, stop) =
+            (watch::Sender::new(ConversionStatus::Starting), watch::Sender::new(false));
         let presence = watch::Sender::new(Presence::Occupied("has data of etcd".into()));
         let page = presence::starting_page(config, presence.subscribe());
         let machine_dir = config.cluster.autopilot.machine_dir.as_ref();
@@ -54,7 +55,7 @@ impl PeerPort {
             urls,
             ports,
             bound: Some(bound),
-            notice,
+            status,
             presence,
             page,
             for_guests: machine_dir.map(|_| enrolment::starting_page()),
@@ -76,19 +77,19 @@ impl PeerPort {
     /// Serves this notice. Connections use TLS if there is an acceptor.
     pub(super) fn announce(
         &mut self,
-        notice: Notice,
+        status: ConversionStatus,
         acceptor: Option<&Acceptor>,
     ) -> Result<(), BindError> {
-        self.notice.send_replace(notice);
+        self.status.send_replace(status);
         // A refused connection says the same as that notice.
-        if notice == Notice::Starting { Ok(()) } else { self.serve(acceptor) }
+        if status == ConversionStatus::Starting { Ok(()) } else { self.serve(acceptor) }
     }
 
     fn serve(&mut self, acceptor: Option<&Acceptor>) -> Result<(), BindError> {
         let Some(mut bound) = self.bound.take() else { return Ok(()) };
         // Only a transport can serve these.
         drop(bound.take_udp());
-        let current = self.notice.subscribe();
+        let current = self.status.subscribe();
         let pages = self.page.clone().fallback(move || {
             ready((StatusCode::SERVICE_UNAVAILABLE, FOR_GRPC, text_of(*current.borrow())))
         });

@@ -16,7 +16,7 @@ use crate::parts::ChosenParts;
 use crate::plan::Plan;
 
 /// The autopilot of a running member. Dropping it ends its tasks.
-pub(crate) struct Piloting {
+pub(crate) struct AutopilotTasks {
     pub(crate) pilot: Pilot,
     #[cfg(feature = "backups")]
     schedule: CurrentSchedule,
@@ -44,7 +44,7 @@ pub(crate) fn check(config: &Config, chosen: &ChosenParts) -> Result<(), BadConf
     Err(BadConfig::Part(why.to_owned()))
 }
 
-impl Piloting {
+impl AutopilotTasks {
     /// Begins to apply revocations. This must precede the first connection of a peer.
     pub(crate) fn new(handle: &Handle, Plan { config, security, .. }: &Plan) -> Self {
         let [clients, metrics, peers] = [&security.clients, &security.metrics, &security.peers]

@@ -20,7 +20,7 @@ pub(super) enum Likeness {
 
 /// What this member does.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum MismatchAction {
     /// It serves on. A peer that runs etcdd and differs decides about itself.
     Serve,
     LeaveService,
@@ -34,28 +34,28 @@ pub(super) fn verdict(
     members: &Members,
     peers: &BTreeMap<NodeId, Likeness>,
     etcd: &BTreeSet<NodeId>,
-) -> Verdict {
+) -> MismatchAction {
     let is = |id: NodeId, likeness| peers.get(&id) == Some(&likeness);
     let voters = members.current.iter().filter(|(id, member)| !member.is_learner && **id != node);
     let voters = voters.map(|(id, _)| *id);
     if members.current.get(&node).is_none_or(|own| own.is_learner) {
         let any = |likeness| voters.clone().any(|id| is(id, likeness));
         let is_alone = any(Likeness::Different) && !any(Likeness::Equal);
-        return if is_alone { Verdict::LeaveService } else { Verdict::Serve };
+        return if is_alone { MismatchAction::LeaveService } else { MismatchAction::Serve };
     }
     if members.is_majority(|id| is(id, Likeness::Different)) {
-        return Verdict::LeaveService;
+        return MismatchAction::LeaveService;
     }
     let of_etcd: Vec<NodeId> = voters.clone().filter(|id| etcd.contains(id)).collect();
     if of_etcd.is_empty() || !of_etcd.iter().all(|id| is(*id, Likeness::Different)) {
         // If members that run etcd differ among themselves, they would also serve without etcdd.
-        Verdict::Serve
+        MismatchAction::Serve
     } else if members.is_majority(|id| id == node || is(id, Likeness::Equal)) {
-        Verdict::Alarm(of_etcd)
+        MismatchAction::Alarm(of_etcd)
     } else if voters.clone().all(|id| peers.contains_key(&id)) {
-        Verdict::LeaveService
+        MismatchAction::LeaveService
     } else {
-        Verdict::Serve
+        MismatchAction::Serve
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
 
     /// The verdict of the member 0. Each character is a peer that is equal, different, void or
     /// silent. Capitals run etcd.
-    fn judged(is_learner: bool, text: &str) -> Verdict {
+    fn judged(is_learner: bool, text: &str) -> MismatchAction {
         let (mut members, mut peers, mut etcd) =
             (Members::default(), BTreeMap::new(), BTreeSet::new());
         for (id, letter) in (0..).map(NodeId).zip("-".chars().chain(text.chars())) {
@@ -90,17 +90,17 @@ mod tests {
     #[test]
     fn a_minority_of_etcdd_gives_way_and_only_a_majority_raises_the_alarm() {
         for peers in ["DD", "D", "dd", "Dv", "DDDe", "DDe"] {
-            assert_eq!(judged(false, peers), Verdict::LeaveService, "{peers}");
+            assert_eq!(judged(false, peers), MismatchAction::LeaveService, "{peers}");
         }
         for peers in ["", "EE", "ED", "Ds", "DS", "Ed", "ed", "DDSe"] {
-            assert_eq!(judged(false, peers), Verdict::Serve, "{peers}");
+            assert_eq!(judged(false, peers), MismatchAction::Serve, "{peers}");
         }
-        assert_eq!(judged(false, "De"), Verdict::Alarm(vec![NodeId(1)]));
+        assert_eq!(judged(false, "De"), MismatchAction::Alarm(vec![NodeId(1)]));
     }
 
     #[test]
     fn a_learner_never_raises_the_alarm() {
-        assert_eq!(judged(true, "DSS"), Verdict::LeaveService);
-        assert_eq!(judged(true, "Dee"), Verdict::Serve);
+        assert_eq!(judged(true, "DSS"), MismatchAction::LeaveService);
+        assert_eq!(judged(true, "Dee"), MismatchAction::Serve);
     }
 }
