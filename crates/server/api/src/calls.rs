@@ -14,22 +14,22 @@ use services::{
 };
 use tonic::Status;
 
-use crate::cluster::Cluster;
-use crate::compat::{self, Actions};
-use crate::diversion::demand::{self, Demand};
+use crate::admission::diversion::demand::{self, Demand};
 use crate::error;
-use crate::health::Health;
-use crate::inspect::Inspect;
-use crate::kv::Kv;
-use crate::lease::Lease;
-use crate::maintenance::Maintenance;
-use crate::repair::Repair;
-use crate::secrets::SecretFilter;
+use crate::service::cluster::Cluster;
+use crate::service::compat::{self, Actions};
+use crate::service::health::Health;
+use crate::service::inspect::Inspect;
+use crate::service::kv::Kv;
+use crate::service::lease::Lease;
+use crate::service::maintenance::Maintenance;
+use crate::service::repair::Repair;
+use crate::service::secrets::SecretFilter;
+use crate::service::snapshot::Snapshots;
+use crate::service::upgrade::Upgrade;
+use crate::service::users::Users;
+use crate::service::watch::Watch;
 use crate::shared::Shared;
-use crate::snapshot::Snapshots;
-use crate::upgrade::Upgrade;
-use crate::users::Users;
-use crate::watch::Watch;
 
 /// What a caller needs if authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

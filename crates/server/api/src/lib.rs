@@ -13,14 +13,14 @@
 //! # Invariants
 //!
 //! - Every call passes the checks of its row in `calls.rs`, whichever front end it comes from.
-//!   `v2/rights.rs` has the checks of the v2 API.
+//!   `service/v2/rights.rs` has the checks of the v2 API.
 //! - A request is checked before the member receives it, in etcd's order.
 //! - Reads that may wait for the disk run on threads for blocking calls. Only reads of a few
 //!   records run on the connection's thread.
 //! - Answers and changes take room in the budget of the caller's connection. A client that does not
 //!   read only delays itself.
 //! - Reads, proposals and logins of clients wait for their turn, and reads take their memory from
-//!   the member's budget before they collect records (`fair_scheduling.rs`).
+//!   the member's budget before they collect records (`shared/fair_scheduling.rs`).
 //!
 //! # What it does not know
 //!
@@ -28,57 +28,32 @@
 //!
 //! # Where to start
 //!
-//! [`Api`], then `calls.rs` and `kv.rs`. Each service has its own type, and `shared.rs` has what
-//! all of them use. The error texts are in `error.rs`.
+//! [`Api`], then the RPC table in `calls.rs`, then `service/kv.rs`.
+//!
+//! | module | content |
+//! |---|---|
+//! | `service` | the handlers of each service |
+//! | `admission` | admission control: rate limits, fair queues and client failover |
+//! | `http` | the health, metrics and peer endpoints |
+//! | `shared` | what all handlers use to identify the caller, to read and to propose |
+//! | `telemetry` | metrics, spans and logs of calls |
+//! | `error` | etcd's status codes and error texts |
 
-mod activity;
-mod attributes;
+mod admission;
 mod calls;
-mod cluster;
-mod compat;
-mod diversion;
-mod downgrade;
 mod error;
-mod fair_scheduling;
-mod gate;
-mod health;
 mod http;
-mod identify;
-mod inspect;
-mod kv;
-mod lease;
-mod limits;
-mod logins;
-mod long_range;
-mod maintenance;
 mod member;
-mod metrics_page;
-mod migrate;
-mod monitor;
-mod passwords;
-mod peer_pages;
 mod policy;
-mod queues;
-mod raft_status;
-mod repair;
-mod secrets;
+mod service;
 mod shared;
-mod slow;
-mod snapshot;
-mod stream_termination;
-mod tenants;
-mod upgrade;
-mod users;
-mod v2;
-mod watch;
-mod woken;
-mod write_answers;
+mod telemetry;
 
+pub use crate::http::metrics_page::{Feature, ProgramInfo};
 pub use calls::{Permission, needed};
 pub use error::of_host as status_of;
-pub use logins::Logins;
 pub use member::Api;
-pub use metrics_page::{Feature, ProgramInfo};
 pub use proto::ETCD_VERSION as VERSION;
 pub use shared::Options;
+pub use shared::logins::Logins;
 pub use urls::{self, ids};

@@ -16,29 +16,31 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
+use crate::admission::gate;
 use crate::calls::{Origin, Table, obstacle};
-use crate::cluster::Cluster;
-use crate::compat::Actions;
-use crate::downgrade::Downgrades;
-use crate::health::Health;
-use crate::inspect::Inspect;
-use crate::kv::Kv;
-use crate::lease::{Lease, Renewable};
-use crate::limits::Limits;
-use crate::logins::Logins;
-use crate::maintenance::Maintenance;
-use crate::metrics_page::{Pages, ProgramInfo, metrics_text};
-use crate::migrate::Migrate;
-use crate::raft_status::raft_status;
-use crate::repair::Repair;
-use crate::secrets::SecretFilter;
+use crate::http::metrics_page::{Pages, ProgramInfo, metrics_text};
+use crate::http::raft_status::raft_status;
+use crate::http::routes;
+use crate::service::cluster::Cluster;
+use crate::service::compat::Actions;
+use crate::service::downgrade::Downgrades;
+use crate::service::health::Health;
+use crate::service::inspect::Inspect;
+use crate::service::kv::Kv;
+use crate::service::lease::{Lease, Renewable};
+use crate::service::limits::Limits;
+use crate::service::maintenance::Maintenance;
+use crate::service::migrate::Migrate;
+use crate::service::repair::Repair;
+use crate::service::secrets::SecretFilter;
+use crate::service::snapshot::{DOWNLOADS_MAX, Snapshots};
+use crate::service::upgrade::Upgrade;
+use crate::service::users::Users;
+use crate::service::v2::MemberStore;
+use crate::service::watch::Watch;
+use crate::shared::logins::Logins;
 use crate::shared::{Options, Shared};
-use crate::snapshot::{DOWNLOADS_MAX, Snapshots};
-use crate::upgrade::Upgrade;
-use crate::users::Users;
-use crate::v2::MemberStore;
-use crate::watch::Watch;
-use crate::{activity, gate, http};
+use crate::telemetry::activity;
 
 /// As in etcd, a stopping member lets lock and election calls finish. The rest of the request
 /// timeout is left for deleting the keys of those that still wait.
@@ -180,17 +182,17 @@ impl Api {
 
     /// The pages for clients: the version, the health checks and the metrics.
     pub fn pages(&self) -> Router {
-        http::client_pages(self.pages.clone())
+        routes::client_pages(self.pages.clone())
     }
 
     /// The pages for monitoring: the health checks and the metrics.
     pub fn checks(&self) -> Router {
-        http::check_pages(self.pages.clone())
+        routes::check_pages(self.pages.clone())
     }
 
     /// The pages for other members. The transport's own services are separate.
     pub fn peers(&self) -> Router {
-        http::peer_pages(self.pages.shared.clone())
+        routes::peer_pages(self.pages.shared.clone())
     }
 
     /// The text of the page `/metrics`.

@@ -1,5 +1,10 @@
 //! The state and the functions that all services share.
 
+pub(crate) mod fair_scheduling;
+pub(crate) mod identify;
+pub(crate) mod logins;
+pub(crate) mod passwords;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,15 +23,15 @@ use tracing::warn;
 use units::NodeId;
 use urls::Scheme;
 
-use crate::activity::Activity;
-use crate::diversion::Diversion;
+use crate::admission::diversion::Diversion;
+use crate::admission::queues::Queues;
+use crate::admission::stream_termination::StreamTerminator;
+use crate::admission::tenants::Tenants;
 use crate::error;
-use crate::logins::Logins;
-use crate::monitor::Monitor;
 use crate::policy::Policy;
-use crate::queues::Queues;
-use crate::stream_termination::StreamTerminator;
-use crate::tenants::Tenants;
+use crate::shared::logins::Logins;
+use crate::telemetry::activity::Activity;
+use crate::telemetry::monitor::Monitor;
 
 /// The limits and timeouts of the API.
 #[derive(Clone, Copy, Debug)]

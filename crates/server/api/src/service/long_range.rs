@@ -17,7 +17,7 @@ use tonic::Status;
 use tracing::warn;
 
 use crate::error;
-use crate::kv::Kv;
+use crate::service::kv::Kv;
 
 /// What a view is charged. It keeps indexes of files in memory that the engine has replaced.
 const VIEW_BYTES: usize = 256 << 10;

@@ -15,8 +15,8 @@ use state::{ANSWER_BYTES_MAX, Published, permit};
 use tonic::Status;
 
 use crate::error;
-use crate::fair_scheduling::{Collected, MODEST_FRACTION, SMALL_BYTES};
-use crate::kv::Kv;
+use crate::service::kv::Kv;
+use crate::shared::fair_scheduling::{Collected, MODEST_FRACTION, SMALL_BYTES};
 
 /// A transaction that answers with so few single records is measured only if memory is scarce.
 /// Those of Kubernetes and of locks have up to three.

@@ -6,7 +6,7 @@ use budget::{Grant, Memory, Purpose};
 use tonic::Status;
 use watch::{Body, WatchId};
 
-use crate::tenants::WatcherPlace;
+use crate::admission::tenants::WatcherPlace;
 
 /// The memory of a watcher besides its keys: its entries in the hub's maps and in those of its
 /// stream.

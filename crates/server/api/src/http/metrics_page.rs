@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use crate::error;
-use crate::monitor::Monitor;
 use crate::shared::Shared;
+use crate::telemetry::monitor::Monitor;
 
 /// The content type of Prometheus' text format, as etcd sends it.
 const FORMAT: HeaderValue =

@@ -25,9 +25,11 @@ use units::NodeId;
 
 use self::rights::{Access, Rights, permitted};
 use self::waiting::Watchers;
-use crate::fair_scheduling::Collected;
+use crate::error;
+use crate::service::cluster;
 use crate::shared::Shared;
-use crate::{cluster, error, identify};
+use crate::shared::fair_scheduling::Collected;
+use crate::shared::identify;
 
 /// The v2 store of a member. Cheap to clone.
 #[derive(Clone)]

@@ -15,11 +15,11 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::rights::permitted;
+use crate::admission::stream_termination::StreamEnd;
+use crate::admission::tenants::WatcherPlace;
 use crate::error;
+use crate::service::watch::places::charge_watcher;
 use crate::shared::Shared;
-use crate::stream_termination::StreamEnd;
-use crate::tenants::WatcherPlace;
-use crate::watch::places::charge_watcher;
 
 /// The memory of a watch besides its key: its state, and the futures of its answer.
 const WATCH_BYTES: usize = 2 << 10;

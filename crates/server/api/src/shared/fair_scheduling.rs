@@ -20,8 +20,8 @@ use state::{ANSWER_BYTES_MAX, Command, Fault, Published, Refusal, Verdict};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
+use crate::admission::queues::{PROPOSAL_BYTES, QueuePermit};
 use crate::error;
-use crate::queues::{PROPOSAL_BYTES, QueuePermit};
 use crate::shared::Shared;
 
 /// The most keys of a short read. This many take about a millisecond.

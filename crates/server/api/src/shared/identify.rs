@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 use tracing::warn;
 
+use crate::admission::tenants::WatcherPlace;
 use crate::error;
 use crate::shared::Shared;
-use crate::tenants::WatcherPlace;
 
 /// The user for whom a call is made. It has no name if authentication is disabled, or if the caller
 /// has not said who it is.

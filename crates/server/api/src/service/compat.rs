@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use services::Caller;
 use tonic::Status;
 
-use crate::downgrade::Downgrades;
 use crate::error;
-use crate::limits::Limits;
-use crate::migrate::Migrate;
+use crate::service::downgrade::Downgrades;
+use crate::service::limits::Limits;
+use crate::service::migrate::Migrate;
 
 /// The services that answer the actions of `Downgrade`.
 pub(crate) struct Actions {

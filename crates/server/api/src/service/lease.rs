@@ -20,12 +20,12 @@ use state::{Command, Published};
 use tonic::Status;
 use units::{LeaseId, planted};
 
-use crate::attributes::Described;
+use crate::admission::stream_termination::StreamEnd;
 use crate::error;
-use crate::identify::Identity;
-use crate::monitor::{Monitor, note_broken};
+use crate::shared::identify::Identity;
 use crate::shared::{Shared, expect_outcome};
-use crate::stream_termination::StreamEnd;
+use crate::telemetry::attributes::Described;
+use crate::telemetry::monitor::{Monitor, note_broken};
 
 /// The TTL that `LeaseTimeToLive` reports for a lease that does not exist. A keep-alive reports 0.
 const NO_TTL: i64 = -1;

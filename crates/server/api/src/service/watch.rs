@@ -26,13 +26,13 @@ use watch::{Create, Filters, WatchId};
 
 use self::encode::{Encoding, Limits};
 use self::places::Places;
-use crate::activity::{Watchers, received};
-use crate::attributes::Described;
 use crate::error;
-use crate::identify::Identity;
-use crate::monitor::{Sent, note_broken};
+use crate::service::woken::WhenWoken;
 use crate::shared::Shared;
-use crate::woken::WhenWoken;
+use crate::shared::identify::Identity;
+use crate::telemetry::activity::{Watchers, received};
+use crate::telemetry::attributes::Described;
+use crate::telemetry::monitor::{Sent, note_broken};
 
 /// Up to this many previous values are read on the connection's thread. Each is one access.
 const READS_INLINE_MAX: usize = 32;

@@ -12,8 +12,8 @@ use tonic::Status;
 use tracing::debug;
 use units::{NodeId, Revision};
 
-use crate::downgrade::major_and_minor;
 use crate::error;
+use crate::service::downgrade::major_and_minor;
 use crate::shared::Shared;
 
 /// The handlers of the calls.

@@ -28,14 +28,14 @@ use tokio::task::JoinSet;
 use tonic::Status;
 use units::{Revision, planted};
 
-use crate::activity::{received, sent};
-use crate::attributes::Described;
-use crate::diversion::retries;
+use crate::admission::diversion::retries;
 use crate::error;
-use crate::fair_scheduling::{Collected, SMALL_BYTES};
-use crate::identify::Identity;
+use crate::shared::fair_scheduling::{Collected, SMALL_BYTES};
+use crate::shared::identify::Identity;
 use crate::shared::{Shared, expect_outcome};
-use crate::slow::Reading;
+use crate::telemetry::activity::{received, sent};
+use crate::telemetry::attributes::Described;
+use crate::telemetry::slow::Reading;
 
 /// A range whose chunks are not all read yet.
 struct Chunks {

@@ -16,8 +16,8 @@ use state::{Fault, Published, Refusal};
 use tonic::{Code, Status};
 use tracing::warn;
 
-use crate::identify;
 use crate::shared::Shared;
+use crate::shared::identify;
 
 /// What a caller may do.
 pub(super) enum Rights {

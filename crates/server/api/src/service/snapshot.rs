@@ -12,7 +12,7 @@ use tonic::Status;
 use tracing::warn;
 
 use crate::error;
-use crate::long_range::{STALL_MAX, sent_by};
+use crate::service::long_range::{STALL_MAX, sent_by};
 use crate::shared::Shared;
 
 /// Downloads that run at once; others wait. Each occupies one of the threads for long reads.

@@ -55,7 +55,7 @@ impl Ranking {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::activity::{received, sent};
+    use crate::telemetry::activity::{received, sent};
 
     #[test]
     fn a_flood_of_names_displaces_no_busy_name_and_loses_no_traffic() {

@@ -24,8 +24,9 @@ use state::{Command, Verdict};
 use tonic::Status;
 use tracing::{info, warn};
 
+use crate::error;
 use crate::shared::Shared;
-use crate::{error, identify};
+use crate::shared::identify;
 
 /// The program of a member that does not answer, in [`host::Handle::programs`].
 const UNREACHABLE: &str = "unreachable";

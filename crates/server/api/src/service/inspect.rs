@@ -13,11 +13,11 @@ use state::{Published, read};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
-use crate::activity::{Grouping, Recording};
+use crate::admission::stream_termination::StreamEnd;
 use crate::error;
-use crate::identify::Identity;
 use crate::shared::Shared;
-use crate::stream_termination::StreamEnd;
+use crate::shared::identify::Identity;
+use crate::telemetry::activity::{Grouping, Recording};
 
 /// The time between reports. Each report visits all watchers, so it must not be too frequent.
 const INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;

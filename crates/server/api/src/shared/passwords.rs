@@ -9,8 +9,9 @@ use state::{Command, auth};
 use tonic::Status;
 use tracing::info;
 
+use crate::error;
+use crate::shared::identify;
 use crate::shared::{Shared, expect_outcome};
-use crate::{error, identify};
 
 impl Shared {
     pub(crate) async fn check_password(

@@ -1,0 +1,275 @@
+//! HTTP pages for browsers, load balancers, kubelets and other members.
+//!
+//! Paths, bodies, codes and headers are etcd's; a header's case may differ.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, RawQuery, Request, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use lifecycle::{Need, Obstacle};
+use port::{JSON, Query, TEXT, failure, not_found, page};
+use proto::etcdserverpb::{AlarmType, RangeRequest};
+use proto::{ETCD_VERSION as VERSION, RELEASE_HEADER};
+use state::read;
+
+use crate::error;
+use crate::http::metrics_page::{Pages, metrics};
+use crate::http::peer_pages::{downgrade_enabled, hash_kv, members, promote};
+use crate::shared::Shared;
+
+/// The pages for clients.
+pub(crate) fn client_pages(pages: Pages) -> Router {
+    checks().route("/version", page(version)).with_state(pages)
+}
+
+/// The pages for monitoring: the health checks and the metrics.
+pub(crate) fn check_pages(pages: Pages) -> Router {
+    checks().fallback(not_found).with_state(pages)
+}
+
+/// The pages of both.
+fn checks() -> Router<Pages> {
+    Router::new()
+        .route("/health", page(health))
+        .route("/metrics", any(metrics))
+        .route("/livez", page(livez))
+        .route("/livez/{check}", page(livez_check))
+        .route("/readyz", page(readyz))
+        .route("/readyz/{check}", page(readyz_check))
+}
+
+/// The pages for other members.
+pub(crate) fn peer_pages(service: Shared) -> Router {
+    Router::new()
+        .route("/downgrade/enabled", page(downgrade_enabled))
+        .route("/members", page(members))
+        .route("/members/hashkv", page(hash_kv))
+        .route("/members/promote/{id}", any(promote))
+        .route("/version", page(peer_version))
+        .fallback(not_found)
+        .with_state(service)
+}
+
+async fn version(State(pages): State<Pages>) -> Response {
+    ([(RELEASE_HEADER, pages.facts.release)], version_page(&pages.shared, VERSION)).into_response()
+}
+
+/// A leader of etcd raises the cluster's version to the lowest one on these pages. So the members
+/// of an open cluster report the version for which it is open.
+async fn peer_version(State(service): State<Shared>) -> Response {
+    let server = service.policy().admitted_etcd.map_or(VERSION.to_owned(), |open| open.to_string());
+    version_page(&service, &server)
+}
+
+fn version_page(service: &Shared, server: &str) -> Response {
+    let cluster = service.handle.published().cluster_version;
+    let known = |unknown: &str| cluster.map_or(unknown.to_owned(), |version| version.to_string());
+    let text = format!(
+        "{{\"etcdserver\":\"{server}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
+        known("not_decided"),
+        known("unknown")
+    );
+    ([(header::CONTENT_TYPE, JSON)], text).into_response()
+}
+
+async fn health(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+    let query = Query(query.unwrap_or_default());
+    let problem = pages.health_problem(&query).await;
+    let monitor = &pages.shared.monitor;
+    let count = if problem.is_none() { &monitor.healthy } else { &monitor.unhealthy };
+    count.add(1);
+    let (code, text) = match problem {
+        None => (StatusCode::OK, "{\"health\":\"true\",\"reason\":\"\"}".to_owned()),
+        Some(reason) => {
+            let reason = serde_json::Value::from(reason);
+            // Go's `http.Error` adds the line feed, so a healthy answer has none.
+            let text = format!("{{\"health\":\"false\",\"reason\":{reason}}}\n");
+            (StatusCode::SERVICE_UNAVAILABLE, text)
+        }
+    };
+    (code, [(header::CONTENT_TYPE, TEXT)], text).into_response()
+}
+
+async fn livez(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+    pages.check(LIVEZ, &Check::LIVE, query).await
+}
+
+async fn readyz(State(pages): State<Pages>, RawQuery(query): RawQuery) -> Response {
+    pages.check(READYZ, &Check::READY, query).await
+}
+
+async fn livez_check(
+    State(pages): State<Pages>,
+    Path(name): Path<String>,
+    RawQuery(query): RawQuery,
+    request: Request,
+) -> Response {
+    match Check::LIVE.into_iter().find(|check| check.name() == name) {
+        Some(check) => pages.check(LIVEZ, &[check], query).await,
+        None => not_found(request).await,
+    }
+}
+
+async fn readyz_check(
+    State(pages): State<Pages>,
+    Path(name): Path<String>,
+    RawQuery(query): RawQuery,
+    request: Request,
+) -> Response {
+    match Check::READY.into_iter().find(|check| check.name() == name) {
+        Some(check) => pages.check(READYZ, &[check], query).await,
+        None => not_found(request).await,
+    }
+}
+
+/// The names of the pages with health checks, in metrics.
+const LIVEZ: &str = "livez";
+const READYZ: &str = "readyz";
+
+/// A health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Check {
+    DataCorruption,
+    LinearizableRead,
+    NonLearner,
+    SerializableRead,
+}
+
+impl Check {
+    /// The checks of `/livez`. A member that fails them should be restarted.
+    const LIVE: [Self; 1] = [Self::SerializableRead];
+
+    /// The checks of `/readyz`. A member that fails them should not be sent requests.
+    const READY: [Self; 4] =
+        [Self::DataCorruption, Self::SerializableRead, Self::LinearizableRead, Self::NonLearner];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::DataCorruption => "data_corruption",
+            Self::LinearizableRead => "linearizable_read",
+            Self::NonLearner => "non_learner",
+            Self::SerializableRead => "serializable_read",
+        }
+    }
+}
+
+impl Pages {
+    /// Runs checks of a page, all of them even when one fails.
+    async fn check(&self, page: &'static str, checks: &[Check], query: Option<String>) -> Response {
+        let query = Query(query.unwrap_or_default());
+        let mut lines = String::new();
+        let mut is_well = true;
+        for check in checks.iter().filter(|check| !excludes(&query, check.name())) {
+            let held = self.holds(*check).await;
+            self.shared.monitor.checked(page, check.name(), held.is_ok());
+            match held {
+                Ok(()) => writeln!(lines, "[+]{} ok", check.name()),
+                Err(reason) => {
+                    is_well = false;
+                    writeln!(lines, "[-]{} failed: {reason}", check.name())
+                }
+            }
+            .expect("writing to a string does not fail");
+        }
+        if !is_well {
+            if let Some(wait) = self.wait.as_ref().and_then(|wait| wait.borrow().clone()) {
+                lines += &format!("[-]started failed: {wait}\n");
+            }
+            return failure(StatusCode::SERVICE_UNAVAILABLE, lines);
+        }
+        let text = if query.has("verbose") { lines + "ok\n" } else { "ok\n".to_owned() };
+        // etcd sends a success with the same headers as a failure.
+        failure(StatusCode::OK, text)
+    }
+
+    async fn holds(&self, check: Check) -> Result<(), String> {
+        match check {
+            Check::DataCorruption | Check::LinearizableRead
+                if self.shared.obstacle(Need::DATA).is_some() =>
+            {
+                Err(error::in_words(&error::out_of_service()))
+            }
+            Check::DataCorruption => {
+                let is_corrupt = self.shared.handle.published().alarms.any(AlarmType::Corrupt);
+                if is_corrupt { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
+            }
+            Check::LinearizableRead => {
+                let fitness = self.shared.diversion.fitness();
+                match fitness.problem() {
+                    // The check waits as in etcd. Otherwise a short loss of the quorum would make a
+                    // load balancer drop all members.
+                    Some(problem) if fitness == lifecycle::Fitness::CutOff => {
+                        self.read_one(Freshness::Linearizable).await.map_err(|_| problem.to_owned())
+                    }
+                    Some(problem) if !fitness.is_ready() => Err(problem.to_owned()),
+                    _ => self.read_one(Freshness::Linearizable).await,
+                }
+            }
+            Check::NonLearner => {
+                let refuses = self.shared.obstacle(Need::VOTER) == Some(Obstacle::Learner);
+                if refuses { Err("not supported for learner".to_owned()) } else { Ok(()) }
+            }
+            Check::SerializableRead => self.read_one(Freshness::Serializable).await,
+        }
+    }
+
+    /// Why the member is unhealthy, in the words of `/health`; `None` if it is healthy.
+    async fn health_problem(&self, query: &Query) -> Option<String> {
+        // Older kubelets use the serializable check for liveness, and a restart would cost a vote.
+        let is_serializable = query.values("serializable").next() == Some("true");
+        let obstacle =
+            self.shared.obstacle(if is_serializable { Need::DATA } else { Need::LINEARIZABLE });
+        if obstacle == Some(Obstacle::OutOfService) {
+            return (!is_serializable).then(|| error::in_words(&error::out_of_service()));
+        }
+        let alarms = Arc::clone(&self.shared.handle.published().alarms);
+        for alarm in alarms.of(AlarmType::None) {
+            let name =
+                AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
+            if !excludes(query, name) {
+                return Some(format!("ALARM {name}"));
+            }
+        }
+        let freshness =
+            if is_serializable { Freshness::Serializable } else { Freshness::Linearizable };
+        match obstacle {
+            // The page needs no login, so it names only the kind of the fault.
+            Some(Obstacle::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
+            Some(Obstacle::NoLeader) => Some("RAFT NO LEADER".to_owned()),
+            _ => self.read_one(freshness).await.err().map(|why| format!("RANGE ERROR:{why}")),
+        }
+    }
+
+    /// Reads at most one key, to check that reads work.
+    async fn read_one(&self, freshness: Freshness) -> Result<(), String> {
+        let read = async {
+            if freshness == Freshness::Linearizable {
+                self.shared.linearize().await?;
+            }
+            let request = RangeRequest { keys_only: true, limit: 1, ..RangeRequest::default() };
+            self.shared.read(move |state| read::range(state, &request)).await
+        };
+        match read.await {
+            Ok(_) => Ok(()),
+            Err(status) => Err(error::in_words(&status)),
+        }
+    }
+}
+
+/// How recent the state must be that a read returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Freshness {
+    /// It contains all writes that were completed before.
+    Linearizable,
+    /// It may be out of date.
+    Serializable,
+}
+
+/// Whether a query leaves out the check or the alarm with this name.
+fn excludes(query: &Query, name: &str) -> bool {
+    query.values("exclude").any(|value| value == name)
+}
