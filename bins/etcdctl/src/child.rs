@@ -37,6 +37,8 @@ pub(crate) struct Unsuccessful {
     pub(crate) code: i32,
     /// The reason, in the words of Go's library.
     pub(crate) why: String,
+    /// Whether the command ran at all.
+    pub(crate) has_started: bool,
 }
 
 /// Runs a command with additional variables and waits until it exits. Its standard input is empty.
@@ -55,7 +57,7 @@ pub(crate) async fn run<const N: usize>(
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
             let code = status.code().unwrap_or(CODE_OF_SIGNALS);
-            Err(Unsuccessful { code, why: describe(status) })
+            Err(Unsuccessful { code, why: describe(status), has_started: true })
         }
         Err(error) => {
             let why = if program.contains(&b'/') {
@@ -66,7 +68,7 @@ pub(crate) async fn run<const N: usize>(
             } else {
                 format!("exec: {}: {}", quote(program), system_words(&error))
             };
-            Err(Unsuccessful { code: 1, why })
+            Err(Unsuccessful { code: 1, why, has_started: false })
         }
     }
 }

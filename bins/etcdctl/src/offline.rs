@@ -129,7 +129,7 @@ pub(crate) fn with_reason(mut failure: Failure) -> Failure {
     let command = failure.usage.as_deref().and_then(|usage| usage.split_whitespace().nth(2));
     if command.is_some_and(|command| !MOVED_TO_ETCDUTL.contains(&command))
         && let Some(message) = &mut failure.message
-        && let Some(name) = message.strip_prefix("unknown flag: --")
+        && let Some(name) = failure.unknown_flag.as_deref()
         && FLAGS.iter().any(|flag| flag.name == name)
         && name != IDENTITY.name
     {

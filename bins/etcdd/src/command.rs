@@ -44,9 +44,7 @@ fn run_in(group: &'static Command<Parsed>, arguments: &[String]) -> Result<(), F
         (Ok(_) | Err(FlagError::Help), _) => {
             write_out(format!("{}\n\n{}", command.about, usage(&path)).as_bytes())
         }
-        (Err(FlagError::Wrong(message)), _) => {
-            Err(Failure { usage: Some(usage(&path)), ..Failure::new(Exit::Error, message) })
-        }
+        (Err(error), _) => Err(Failure::flags(error, usage(&path))),
     }
 }
 

@@ -68,13 +68,11 @@ pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
     let usage = usage(&vec![&PROGRAM, command]);
     let outcome = match (Parsed::new(command.flags).read(&words), &command.does) {
         (Ok(flags), CommandAction::Run(run)) => run(&flags),
-        (Err(FlagError::Wrong(why)), _) if why.starts_with("unknown flag") => {
+        (Err(why @ FlagError::Unknown(_)), _) => {
             let hint = format!("flags of the member follow `--`; see `etcdd {name} --help`");
             Err(Failure::new(Exit::Error, format!("{why}; {hint}")))
         }
-        (Err(FlagError::Wrong(why)), _) => {
-            Err(Failure { usage: Some(usage), ..Failure::new(Exit::Error, why) })
-        }
+        (Err(why @ FlagError::Wrong(_)), _) => Err(Failure::flags(why, usage)),
         _ => write_out(format!("{}\n\n{usage}", command.about).as_bytes()),
     };
     Some(outcome.map_or_else(Failure::report, |()| ExitCode::SUCCESS))

@@ -53,7 +53,7 @@ pub(crate) fn lock(call: &Call) -> Result<(), Failure> {
     }
     match call.wait(run(&client, name, ttl_s, command))?? {
         Ok(()) => Ok(()),
-        Err(Unsuccessful { code, why }) => {
+        Err(Unsuccessful { code, why, .. }) => {
             eprintln!("Error: {why}");
             // This is the command's exit code. `Failure` has only etcd's own ones.
             exit(code)

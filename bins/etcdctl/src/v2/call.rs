@@ -215,9 +215,7 @@ pub(super) fn ask_password(prompt: &str) -> Result<String, Failure> {
 /// Whether no endpoint accepts a connection in time. A failed TLS handshake does not count.
 fn is_connection_error(error: &Error) -> bool {
     match error {
-        Error::Unavailable(attempts) => {
-            attempts.iter().all(|attempt| attempt.message.starts_with("dial "))
-        }
+        Error::Unavailable(attempts) => attempts.iter().all(|attempt| attempt.is_unreachable),
         other => *other == Error::DeadlineExceeded,
     }
 }

@@ -138,9 +138,7 @@ async fn run_child(command: Vec<Vec<u8>>, event: Response) -> Result<(), Failure
         ("ETCD_WATCH_VALUE", event.node.value),
     ];
     match child::run(&command, variables).await {
-        Err(end) if end.why.starts_with("exec: ") || end.why.starts_with("fork/exec ") => {
-            Err(Failure::plain(end.why))
-        }
+        Err(end) if !end.has_started => Err(Failure::plain(end.why)),
         _ => Ok(()),
     }
 }

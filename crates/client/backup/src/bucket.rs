@@ -78,7 +78,7 @@ impl Bucket {
         options: &BucketOptions,
     ) -> Result<Self, Error> {
         let location = location.trim_end_matches('/');
-        let invalid = || Error(format!("{location:?} does not have the form bucket/prefix"));
+        let invalid = || Error::new(format!("{location:?} does not have the form bucket/prefix"));
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
         // Servers disagree about the meaning of these segments.
         if location.split('/').any(|segment| matches!(segment, "" | "." | ".."))
@@ -102,7 +102,7 @@ impl Bucket {
     pub(crate) async fn list(&self, start: &str) -> Result<Vec<Listed>, Error> {
         (self.service.authenticate)().await.map_err(|error| {
             let (url, usual) = (self.describe(""), self.service.usual_credentials);
-            Error(format!("{url} needs {usual}, or a role; found none ({})", reason(&error)))
+            Error::new(format!("{url} needs {usual}, or a role; found none ({})", reason(&error)))
         })?;
         let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
         // Other objects are left out, because `object_store` rejects a page with an unusual name.
@@ -127,7 +127,10 @@ impl Bucket {
                 return Ok(listed);
             }
         }
-        Err(Error(format!("the server does not complete the listing of {}", self.describe(""))))
+        Err(Error::new(format!(
+            "the server does not complete the listing of {}",
+            self.describe("")
+        )))
     }
 
     pub(crate) async fn get(&self, name: &str) -> Result<Bytes, Error> {
@@ -202,7 +205,7 @@ impl Bucket {
         };
         Err(match upload.abort().await.map_err(self.failure("abort the upload of", name)) {
             Ok(()) => error,
-            Err(also) => Error(format!("{error}; {also}")),
+            Err(also) => error.and(&also),
         })
     }
 
@@ -238,7 +241,7 @@ impl Bucket {
 
     fn failure(&self, verb: &str, name: &str) -> impl Fn(object_store::Error) -> Error {
         let what = format!("could not {verb} {}", self.describe(name));
-        move |error| Error(format!("{what} ({})", reason(&error)))
+        move |error| Error::new(format!("{what} ({})", reason(&error)))
     }
 }
 

@@ -49,12 +49,13 @@ pub async fn newest_complete(store: &Store) -> Result<Manifest, Error> {
     for number in catalog.numbers.iter().rev() {
         match catalog.manifest(*number).await {
             Ok(backup) if catalog.is_complete(&backup).await? => return Ok(backup),
-            Ok(_) => problem
-                .get_or_insert(Error(format!("a file of backup {number} is missing or damaged"))),
+            Ok(_) => problem.get_or_insert(Error::new(format!(
+                "a file of backup {number} is missing or damaged"
+            ))),
             Err(error) => problem.get_or_insert(error.into()),
         };
     }
-    Err(problem.unwrap_or_else(|| Error("it contains no backup".to_owned())))
+    Err(problem.unwrap_or_else(|| Error::new("it contains no backup".to_owned())))
 }
 
 /// The newest backup whose manifest is not damaged.
@@ -170,7 +171,7 @@ impl<'a> Catalog<'a> {
     }
 
     async fn select(&self, point: RestorePoint) -> Result<Manifest, Error> {
-        let missing = || Error(format!("{} has no {point}", self.store.describe("")));
+        let missing = || Error::new(format!("{} has no {point}", self.store.describe("")));
         self.find(point).await?.ok_or_else(missing)
     }
 
@@ -183,7 +184,7 @@ impl<'a> Catalog<'a> {
         for backup in &chain {
             if backup.chain.previous_sha256.as_ref() != previous {
                 let name = self.store.describe(&manifest_name(backup.number));
-                return Err(Error(format!("{name} does not continue the backup before it")));
+                return Err(Error::new(format!("{name} does not continue the backup before it")));
             }
             previous = Some(&backup.sha256);
         }
@@ -241,7 +242,7 @@ impl<'a> Catalog<'a> {
         }
         failure.map_or(Ok(()), Err)?;
         match select_by_time(&Vec::from_iter(backups.iter().map(|backup| backup.time)), &time) {
-            Ok(Some(at)) if self.is_before_gap(backups[at].number) => Err(Error(format!(
+            Ok(Some(at)) if self.is_before_gap(backups[at].number) => Err(Error::new(format!(
                 "the backups of that time have expired, and backup {} may be of another history; \
                  to restore it, select it by its number",
                 backups[at].number
@@ -252,7 +253,7 @@ impl<'a> Catalog<'a> {
                     let Manifest { number, time, revision, .. } = &backups[*at];
                     format!("\n  backup {number}: {time:.3}, revision {revision}")
                 });
-                Err(Error(format!(
+                Err(Error::new(format!(
                     "the times of the backups are out of order, so a clock was wrong; select one \
                      by its number or revision:{}",
                     lines.collect::<String>()
@@ -270,7 +271,7 @@ impl<'a> Catalog<'a> {
 
     pub(crate) async fn manifest(&self, number: u64) -> Result<Manifest, ReadFailure> {
         let name = manifest_name(number);
-        let invalid = |why| Error(format!("{}: {why}", self.store.describe(&name)));
+        let invalid = |why| Error::new(format!("{}: {why}", self.store.describe(&name)));
         let backup = Manifest::decode(&self.store.read(&name).await?).map_err(|why| match why {
             DecodeError::Format(_) => ReadFailure::Unreadable(invalid(why.to_string())),
             _ => ReadFailure::Damaged(invalid(why.to_string())),

@@ -48,7 +48,7 @@ pub(crate) async fn commit(
         }
         Err(error) => Err(match withdraw(store, &backup).await {
             Ok(()) => error,
-            Err(also) => Error(format!("{error}; {also}")),
+            Err(also) => error.and(&also),
         }),
     }
 }
@@ -64,7 +64,9 @@ async fn acquire<'a>(store: &'a Store, backup: &Manifest) -> Result<Catalog<'a>,
         let catalog = Catalog::read(store).await?;
         // Even with conditions, the manifest's name can be free because retention has deleted it.
         if catalog.next_number() != backup.number {
-            return Err(Error(format!("another process has changed {place} meanwhile; try again")));
+            return Err(Error::new(format!(
+                "another process has changed {place} meanwhile; try again"
+            )));
         }
         let claims = catalog.claims(backup.number);
         let now_s = claims.iter().map(|(written_s, _)| *written_s).max().unwrap_or_default();
@@ -84,7 +86,7 @@ async fn acquire<'a>(store: &'a Store, backup: &Manifest) -> Result<Catalog<'a>,
             break;
         }
     }
-    Err(Error(format!(
+    Err(Error::new(format!(
         "another process is saving to {place}; try again, after {} minutes if it was killed",
         CLAIM_AGE_MAX_S / 60
     )))

@@ -48,12 +48,13 @@ impl Input {
     /// The revision in a [`revision_key`].
     pub(crate) fn revision(&self, mut key: &[u8]) -> Result<i64, Error> {
         let revision = key.try_get_i64();
-        revision.map_err(|_| Error(format!("{}: {} is not a revision", self.name, hex(key))))
+        revision.map_err(|_| Error::new(format!("{}: {} is not a revision", self.name, hex(key))))
     }
 
     pub(crate) fn decode<M: Message + Default>(&self, record: (Bytes, Bytes)) -> Result<M, Error> {
         let (key, value) = record;
-        M::decode(value).map_err(|why| Error(format!("{}: record {}: {why}", self.name, hex(&key))))
+        M::decode(value)
+            .map_err(|why| Error::new(format!("{}: record {}: {why}", self.name, hex(&key))))
     }
 
     /// The compacted revision, or -1.

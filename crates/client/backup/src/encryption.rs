@@ -40,7 +40,7 @@ impl Recipients {
                     (_, Ok(key)) => Box::new(key),
                     // The value is not shown, because it may be a private key.
                     _ => {
-                        return Err(Error(format!(
+                        return Err(Error::new(format!(
                             "recipient {number} is no public key of age (age1…)"
                         )));
                     }
@@ -64,7 +64,7 @@ impl Recipients {
             }
             copy(File::open(from)?, self.writer(to.buffered())?).await?.finish()?.flush()
         };
-        copied.await.map_err(|error| Error(error.to_string()))
+        copied.await.map_err(|error| Error::io(&error, error.to_string()))
     }
 
     /// Encrypts a short text for a manifest.
@@ -73,7 +73,7 @@ impl Recipients {
             writer.write_all(text.as_bytes())?;
             writer.finish()
         });
-        Ok(BASE64_STANDARD.encode(sealed.map_err(|error| Error(error.to_string()))?))
+        Ok(BASE64_STANDARD.encode(sealed.map_err(|error| Error::new(error.to_string()))?))
     }
 
     fn writer<W: Write>(&self, output: W) -> io::Result<StreamWriter<W>> {
@@ -88,7 +88,7 @@ impl Identities {
         let bytes = go::read_input(path).map_err(Error::file("read", path))?;
         let text = String::from_utf8_lossy(&bytes);
         if text.starts_with("age-encryption.org/") || text.contains("BEGIN AGE ENCRYPTED FILE") {
-            return Err(Error(format!(
+            return Err(Error::new(format!(
                 "{path:?} is protected by a passphrase; decrypt it, for example by passing \
                  <(age --decrypt {path:?}) as the file"
             )));
@@ -96,7 +96,8 @@ impl Identities {
         let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
         let file = IdentityFile::from_buffer(lines.join("\n").as_bytes()).ok();
         let keys = file.and_then(|file| file.into_identities().ok()).filter(|it| !it.is_empty());
-        let why = || Error(format!("{path:?} must contain only private keys (AGE-SECRET-KEY-…)"));
+        let why =
+            || Error::new(format!("{path:?} must contain only private keys (AGE-SECRET-KEY-…)"));
         keys.map(Self).ok_or_else(why)
     }
 

@@ -5,41 +5,60 @@ use std::path::Path;
 
 /// Why an operation failed. The message names the file or the object.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Error(pub(crate) String);
+#[error("{message}")]
+pub struct Error {
+    message: String,
+    is_out_of_space: bool,
+}
 
 impl Error {
     /// Whether a file system was full, or its quota was used up.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
-        let message = self.0.to_lowercase();
-        ["no space left on device", "quota exceeded"].iter().any(|text| message.contains(text))
+        self.is_out_of_space
+    }
+
+    pub(crate) fn new(message: String) -> Self {
+        Self { message, is_out_of_space: false }
+    }
+
+    pub(crate) fn io(cause: &io::Error, message: String) -> Self {
+        let is_out_of_space =
+            matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        Self { message, is_out_of_space }
     }
 
     /// Converts the error of an attempt to `verb` a file.
     pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self {
-        move |cause| Self(format!("could not {verb} {path:?} ({})", go::system_words(&cause)))
+        move |cause| {
+            Self::io(&cause, format!("could not {verb} {path:?} ({})", go::system_words(&cause)))
+        }
+    }
+
+    /// Adds the failure of the cleanup after this error.
+    pub(crate) fn and(self, also: &Self) -> Self {
+        Self { message: format!("{self}; {also}"), ..self }
     }
 }
 
 impl From<bolt::Error> for Error {
     fn from(error: bolt::Error) -> Self {
-        Self(error.to_string())
+        Self::new(error.to_string())
     }
 }
 
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Self {
         match &error {
-            client::Error::Deadline { last: Some(last) } => Self(format!("{error}: {last}")),
-            _ => Self(error.to_string()),
+            client::Error::Deadline { last: Some(last) } => Self::new(format!("{error}: {last}")),
+            _ => Self::new(error.to_string()),
         }
     }
 }
 
 impl From<Error> for String {
     fn from(error: Error) -> Self {
-        error.0
+        error.message
     }
 }
 

@@ -30,7 +30,7 @@ impl PendingFile {
     pub fn beside(target: &Path) -> Result<Self, Error> {
         let mut path = PathBuf::from(target);
         path.as_mut_os_string().push(".part");
-        let irregular = |path: &Path| Err(Error(format!("{path:?} is not a regular file")));
+        let irregular = |path: &Path| Err(Error::new(format!("{path:?} is not a regular file")));
         if target.file_name().is_none() || target.metadata().is_ok_and(|old| !old.is_file()) {
             return irregular(target);
         }

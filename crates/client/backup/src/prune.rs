@@ -55,7 +55,7 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error>
         // Only the content of the files shows that a backup remains that can be restored.
         for backup in catalog.chain(RestorePoint::Number(newest)).await? {
             let fetched = store.fetch(&backup).await.map_err(Error::from);
-            fetched.map_err(|error| Error(format!("nothing is deleted: {error}")))?;
+            fetched.map_err(|error| Error::new(format!("nothing is deleted: {error}")))?;
         }
     }
     // In this order, all backups that remain after an interruption can be restored.

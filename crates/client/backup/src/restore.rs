@@ -68,7 +68,7 @@ pub async fn restore(
     options: RestoreOptions<'_>,
 ) -> Result<Restored, Error> {
     if target.symlink_metadata().is_ok() {
-        return Err(Error(format!("{target:?} exists; remove it, or choose another name")));
+        return Err(Error::new(format!("{target:?} exists; remove it, or choose another name")));
     }
     let file = PendingFile::beside(target)?;
     let restored = merge(store, &file, options, Auth::AsSaved).await?;
@@ -76,10 +76,10 @@ pub async fn restore(
     if let Some(((has_hash, flag), hash)) = options.hash_check.zip(hash)
         && restored.revision == revision
         && !has_hash(file.path(), hash).map_err(|why| {
-            Error(format!("cannot verify backup {number}: {why}; {flag} skips this check"))
+            Error::new(format!("cannot verify backup {number}: {why}; {flag} skips this check"))
         })?
     {
-        return Err(Error(format!(
+        return Err(Error::new(format!(
             "backup {number} does not restore the state that the cluster had at revision \
              {revision}, whose HashKV was {hash}; select an earlier backup, or pass {flag}"
         )));

@@ -157,7 +157,7 @@ impl Predecessor<'_> {
     ) -> Result<BackupPlan, Error> {
         let Self { store, catalog, source, options, previous } = *self;
         let (attempt, mut data) = (self.attempt().await?, source.compare(previous).await?);
-        let mut doubt = Error(format!(
+        let mut doubt = Error::new(format!(
             "backup {} is encrypted, and the cluster has compacted since",
             previous.number
         ));
@@ -165,14 +165,15 @@ impl Predecessor<'_> {
             && previous.encryption.is_none()
             && attempt.decide(data) != attempt.decide(Continuity::Continues);
         if compares_keys {
-            (data, doubt) =
-                match history::compare(&download().await?, store, catalog, previous).await {
-                    Ok(data) => {
-                        (data, Error(format!("no key of backup {} is unchanged", previous.number)))
-                    }
-                    // A damaged backup must not prevent a new one.
-                    Err(error) => (data, error),
-                };
+            (data, doubt) = match history::compare(&download().await?, store, catalog, previous)
+                .await
+            {
+                Ok(data) => {
+                    (data, Error::new(format!("no key of backup {} is unchanged", previous.number)))
+                }
+                // A damaged backup must not prevent a new one.
+                Err(error) => (data, error),
+            };
         }
         let mut displaced = previous.extension.provenance.displaced.clone();
         let (kind, uncompared) = match attempt.decide(data) {
@@ -184,12 +185,13 @@ impl Predecessor<'_> {
             Succession::Unproven if data == Continuity::Unknown => {
                 (BackupKind::Compacted, Some(doubt))
             }
-            Succession::Unproven => {
-                (BackupKind::NewHistory, Some(Error("the cluster has lost its timeline".into())))
-            }
+            Succession::Unproven => (
+                BackupKind::NewHistory,
+                Some(Error::new("the cluster has lost its timeline".into())),
+            ),
             Succession::Takeover(others) => {
                 displaced = others;
-                (BackupKind::NewHistory, Some(Error("they are of another timeline".into())))
+                (BackupKind::NewHistory, Some(Error::new("they are of another timeline".into())))
             }
             Succession::Refuse(_) if options.allow_new_cluster => (BackupKind::NewHistory, None),
             Succession::Refuse(why) => {
@@ -240,7 +242,7 @@ impl Predecessor<'_> {
     /// The backups of a copy, or of a cluster that has lost data, must not displace the good ones.
     fn refusal(&self, why: BackupRefusal) -> Error {
         let (stored, current) = (self.previous.cluster_id(), &self.source.origin.cluster_id);
-        Error(format!(
+        Error::new(format!(
             "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the \
              endpoint does not continue them ({why}); if it was restored or replaced on purpose, \
              pass --new-cluster{}",
@@ -289,7 +291,7 @@ fn check_not_exposed(store: &Store, previous: &Manifest) -> Result<(), Error> {
         return Ok(());
     }
     let place = store.describe("");
-    Err(Error(format!(
+    Err(Error::new(format!(
         "{place} has encrypted backups; name a recipient (--encrypt-to, or --backup-encrypt-to for \
          a member), or choose another target"
     )))

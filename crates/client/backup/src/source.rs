@@ -68,7 +68,7 @@ impl Source {
                 Err(error) => failures.push(format!("endpoint {endpoint:?}: {error}")),
             }
         }
-        Err(Error(failures.join("; ")))
+        Err(Error::new(failures.join("; ")))
     }
 
     async fn connect(client: Client, wanted: BackupFactsRequest) -> Result<Self, Error> {
@@ -84,7 +84,9 @@ impl Source {
         let own = format!("memberID:{} ", header.member_id);
         let mut alarms = status.errors.iter().filter(|alarm| alarm.contains("alarm:CORRUPT"));
         if alarms.any(|alarm| alarm.contains(&own) || !alarm.contains("memberID:")) {
-            return Err(Error("the alarm CORRUPT is active for this member's data".to_owned()));
+            return Err(Error::new(
+                "the alarm CORRUPT is active for this member's data".to_owned(),
+            ));
         }
         let v2_index = match client.hash_kv(V2_PROBE_REVISION).await {
             Ok(answer) => Some(answer.hash_revision),
@@ -113,7 +115,7 @@ impl Source {
             history,
         };
         let provenance = Provenance {
-            timeline: facts.timeline.parse().map_err(|error| Error(format!("{error}")))?,
+            timeline: facts.timeline.parse().map_err(|error| Error::new(format!("{error}")))?,
             run: facts.run.clone(),
             peer_urls: facts.peer_urls.clone(),
             ..Provenance::default()
@@ -173,10 +175,10 @@ impl Source {
         progress: impl FnMut(&Download),
     ) -> Result<Contents, Error> {
         let snapshot = self.client.snapshot().await?;
-        snapshot
-            .download(file.buffered(), progress)
-            .await
-            .map_err(|error| Error(error.to_string()))?;
+        snapshot.download(file.buffered(), progress).await.map_err(|error| match &error {
+            client::DownloadError::Write(cause) => Error::io(cause, error.to_string()),
+            _ => Error::new(error.to_string()),
+        })?;
         let time = Timestamp::now();
         let input = Input::open(file.path(), "the member's snapshot".to_owned())?;
         let compacted = input.compact_revision()?;
@@ -257,7 +259,8 @@ impl Source {
         after: i64,
         last: i64,
     ) -> Result<Option<RecentKeys>, Error> {
-        let silent = |at| Error(format!("the member stopped sending changes after revision {at}"));
+        let silent =
+            |at| Error::new(format!("the member stopped sending changes after revision {at}"));
         let watch = self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after + 1));
         let mut fragments = timeout(SILENCE_MAX, watch).await.map_err(|_| silent(after))??;
         let (mut revision, mut sub, mut recent) = (after, 0, RecentKeys::default());

@@ -248,7 +248,8 @@ impl Store {
             }
         };
         let name = self.describe(&backup.file);
-        let damaged = |why| Err(ReadFailure::Damaged(Error(format!("{name} is damaged: {why}"))));
+        let damaged =
+            |why| Err(ReadFailure::Damaged(Error::new(format!("{name} is damaged: {why}"))));
         let length = path.metadata().map_err(Error::file("read", &path))?.len();
         if length != backup.bytes {
             return damaged(format!("it has {length} bytes instead of {}", backup.bytes));
@@ -297,9 +298,13 @@ fn pending(directory: &Path, name: &str) -> Result<PendingFile, Error> {
 
 fn undecrypted(backup: &Manifest, error: &std::io::Error) -> Error {
     if error.raw_os_error().is_some() {
-        return Error(format!("could not copy backup {}: {error}", backup.number));
+        return Error::io(error, format!("could not copy backup {}: {error}", backup.number));
     }
     // A key that resists quantum computers has 2,000 characters.
     let recipients: Vec<_> = backup.recipients().iter().map(|key| format!("{key:.62}")).collect();
-    Error(format!("backup {} is encrypted to {}: {error}", backup.number, recipients.join(", ")))
+    Error::new(format!(
+        "backup {} is encrypted to {}: {error}",
+        backup.number,
+        recipients.join(", ")
+    ))
 }

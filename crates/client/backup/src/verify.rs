@@ -87,7 +87,8 @@ pub async fn verify(store: &Store, moment: RestorePoint) -> Result<Verified, Err
 
 async fn compare(member: &Client, restored: Restored) -> Result<Verified, Error> {
     let Restored { backup, revision, .. } = &restored;
-    let failed = |error| Error(format!("the member with backup {} fails: {error}", backup.number));
+    let failed =
+        |error| Error::new(format!("the member with backup {} fails: {error}", backup.number));
     let count = Get::new(Keys::all()).revision(*revision).count_only();
     let keys = member.get(count).await.map_err(failed)?.count;
     let hash = member.hash_kv(*revision).await.map_err(failed)?.hash;
@@ -95,7 +96,7 @@ async fn compare(member: &Client, restored: Restored) -> Result<Verified, Error>
     if let Some(expected) = expected.filter(|expected| *expected != hash)
         && !is_former_hash(member, *revision, expected).await.map_err(failed)?
     {
-        return Err(Error(format!(
+        return Err(Error::new(format!(
             "backup {} differs from the cluster: its HashKV at revision {revision} is {hash} \
              instead of {expected}; save a new backup with --full",
             backup.number
@@ -110,7 +111,7 @@ fn find(program: &str) -> Result<PathBuf, Error> {
     // An empty entry would select a file in the working directory.
     let folders = env::split_paths(&search).filter(|folder| !folder.as_os_str().is_empty());
     let found = beside.chain(folders.map(|folder| folder.join(program))).find(|it| it.is_file());
-    let missing = || Error(format!("{program} is needed beside this program or in PATH"));
+    let missing = || Error::new(format!("{program} is needed beside this program or in PATH"));
     let found = found.ok_or_else(missing)?;
     path::absolute(&found).map_err(Error::file("find", &found))
 }
@@ -150,8 +151,9 @@ impl Process {
 
     /// Waits until the member answers at `socket`.
     async fn connect(&mut self, socket: &Path) -> Result<Client, Error> {
-        std::os::unix::net::SocketAddr::from_pathname(socket)
-            .map_err(|why| Error(format!("{socket:?}: {why}; set TMPDIR to a shorter path")))?;
+        std::os::unix::net::SocketAddr::from_pathname(socket).map_err(|why| {
+            Error::new(format!("{socket:?}: {why}; set TMPDIR to a shorter path"))
+        })?;
         let client = Client::new(Options::new([format!("unix://{}", socket.display())]))?;
         loop {
             if let Some(status) = self.status()? {
@@ -172,7 +174,7 @@ impl Process {
         let log = fs::read_to_string(&self.log).unwrap_or_else(|why| format!("no output: {why}"));
         let lines: Vec<_> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n");
-        Error(format!("{:?} {what}:\n{last}", self.program))
+        Error::new(format!("{:?} {what}:\n{last}", self.program))
     }
 }
 

@@ -185,10 +185,7 @@ pub fn run<C: From<Parsed>>(
         Err(FlagError::Help) => {
             return write_out(help::help(&path).as_bytes());
         }
-        Err(FlagError::Wrong(message)) => {
-            let usage = Some(help::usage(&path));
-            return Err(Failure { usage, ..Failure::new(Exit::Error, message) });
-        }
+        Err(error) => return Err(Failure::flags(error, help::usage(&path))),
     };
     match command.does {
         CommandAction::Group(_) => write_out(help::help(&path).as_bytes()),

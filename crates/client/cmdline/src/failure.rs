@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+use crate::flags::FlagError;
+
 /// The exit codes of etcd's programs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Exit {
@@ -35,25 +37,37 @@ pub struct Failure {
     pub logged: Option<String>,
     /// The usage text of the command, if its flags were wrong.
     pub usage: Option<String>,
+    /// The long name of the flag that the command does not have, if that is the reason.
+    pub unknown_flag: Option<String>,
 }
 
 impl Failure {
     /// A failure with an error message.
     #[must_use]
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: Some(message.into()), logged: None, usage: None }
+        Self { exit, message: Some(message.into()), logged: None, usage: None, unknown_flag: None }
+    }
+
+    /// A failure to parse the flags of the command with this usage text.
+    #[must_use]
+    pub fn flags(error: FlagError, usage: String) -> Self {
+        let failure = Self { usage: Some(usage), ..Self::new(Exit::Error, error.to_string()) };
+        match error {
+            FlagError::Unknown(name) => Self { unknown_flag: Some(name), ..failure },
+            _ => failure,
+        }
     }
 
     /// A failure whose error message has already been printed.
     #[must_use]
     pub fn silent(exit: Exit) -> Self {
-        Self { exit, message: None, logged: None, usage: None }
+        Self { exit, message: None, logged: None, usage: None, unknown_flag: None }
     }
 
     /// A failure that prints log lines and no error message.
     #[must_use]
     pub fn logged(exit: Exit, lines: String) -> Self {
-        Self { exit, message: None, logged: Some(lines), usage: None }
+        Self { exit, message: None, logged: Some(lines), usage: None, unknown_flag: None }
     }
 
     /// A failure with the exit code [`Exit::BadArguments`].

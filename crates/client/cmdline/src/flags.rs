@@ -116,11 +116,16 @@ impl fmt::Display for Value {
 }
 
 /// Why reading the arguments stopped.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum FlagError {
     /// The arguments contain `--help` or `-h`.
+    #[error("pflag: help requested")]
     Help,
+    /// The command has no flag with this long name.
+    #[error("unknown flag: --{0}")]
+    Unknown(String),
     /// A flag is invalid, for this reason.
+    #[error("{0}")]
     Wrong(String),
 }
 
@@ -193,7 +198,7 @@ impl Parsed {
             return Err(FlagError::Help);
         }
         let Some(setting) = self.flags.get(name) else {
-            return Err(FlagError::Wrong(format!("unknown flag: --{name}")));
+            return Err(FlagError::Unknown(name.to_owned()));
         };
         let value = match (value, setting.flag.kind) {
             (Some(value), _) => value,

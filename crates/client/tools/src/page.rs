@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use hyper::http::response::Parts;
-use tls::{Connector, http1};
+use tls::{ConnectError, Connector, http1};
 use tokio::time::timeout;
 use urls::Target;
 
@@ -19,20 +19,21 @@ pub(crate) async fn get(
     tls: Option<&tls::Settings>,
     within: Duration,
 ) -> Result<(StatusCode, String), String> {
-    let (head, text) = with_head(endpoint, path, tls, within).await?;
+    let (head, text) =
+        with_head(endpoint, path, tls, within).await.map_err(|error| error.message)?;
     Ok((head.status, text))
 }
 
-/// The same as [`get`], with the headers.
+/// The same as [`get`], with the headers and a typed error.
 pub(crate) async fn with_head(
     endpoint: &str,
     path: &str,
     tls: Option<&tls::Settings>,
     within: Duration,
-) -> Result<(Parts, String), String> {
+) -> Result<(Parts, String), ConnectError> {
     let page = timeout(within, fetch(endpoint, path, tls)).await;
     let page = page.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    page.map_err(|error| tls::innermost(&*error))
+    page.map_err(|error| ConnectError::of(&*error))
 }
 
 async fn fetch(

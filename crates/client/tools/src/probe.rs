@@ -43,7 +43,8 @@ pub async fn release(
     tls: Option<&tls::Settings>,
     within: Duration,
 ) -> Result<Option<String>, String> {
-    let (head, _) = page::with_head(endpoint, "/version", tls, within).await?;
+    let (head, _) =
+        page::with_head(endpoint, "/version", tls, within).await.map_err(|error| error.message)?;
     if head.status != StatusCode::OK {
         return Err(format!("/version answers {}", head.status));
     }
@@ -57,7 +58,8 @@ pub async fn v2_support(
     tls: Option<&tls::Settings>,
     within: Duration,
 ) -> V2Support {
-    let pages = endpoints.iter().map(|endpoint| page::get(endpoint, V2_PATH, tls, Duration::MAX));
+    let pages =
+        endpoints.iter().map(|endpoint| page::with_head(endpoint, V2_PATH, tls, Duration::MAX));
     let mut pages: FuturesUnordered<_> = pages.collect();
     let (mut support, mut deadline) = (V2Support::Unreachable, Instant::now() + within);
     loop {
@@ -69,11 +71,11 @@ pub async fn v2_support(
             {
                 return V2Support::Served;
             }
-            Ok(Some(Ok((StatusCode::NOT_FOUND, _)))) => {
+            Ok(Some(Ok((head, _)))) if head.status == StatusCode::NOT_FOUND => {
                 deadline = deadline.min(Instant::now() + GRACE);
                 V2Support::Absent
             }
-            Ok(Some(Err(why))) if why.contains("connection refused") => V2Support::Unreachable,
+            Ok(Some(Err(why))) if why.is_refused() => V2Support::Unreachable,
             Ok(Some(_)) => V2Support::Unknown,
         });
     }

@@ -164,8 +164,8 @@ impl Client {
         request: &Request,
         user: Option<&(String, String)>,
     ) -> Result<Answer, Attempt> {
-        let unsent = |message: String| Attempt { message, was_sent: false };
-        let sent = |message: String| Attempt { message, was_sent: true };
+        let unsent = |message: String| Attempt { message, was_sent: false, is_unreachable: false };
+        let sent = |message: String| Attempt { message, was_sent: true, is_unreachable: false };
         let lost = |why: String| sent(format!("client: endpoint {}: {why}", endpoint.text));
 
         let message = endpoint.message(request, user).map_err(|error| unsent(error.to_string()))?;
@@ -174,7 +174,13 @@ impl Client {
             connector = connector.with_unix_socket(path);
         }
         let stream = connector.call(endpoint.uri.clone()).await;
-        let stream = stream.map_err(|error| unsent(dial_words(&error)))?;
+        let stream = stream.map_err(|error| Attempt {
+            is_unreachable: matches!(
+                tls::ConnectError::of(&error).kind,
+                tls::ConnectErrorKind::Dial(_)
+            ),
+            ..unsent(dial_words(&error))
+        })?;
         let connection = Connection::over(stream).await;
         let mut connection = connection.map_err(|error| unsent(tls::innermost(&error)))?;
         let limit = self.options.header_timeout.filter(|_| !request.is_long_poll);
@@ -275,5 +281,5 @@ fn server_error(endpoint: &str, status: u16) -> Attempt {
         let reason = reason.unwrap_or_default();
         format!("client: etcd member {endpoint} returns server error [{reason}]")
     };
-    Attempt { message, was_sent: true }
+    Attempt { message, was_sent: true, is_unreachable: false }
 }

@@ -66,6 +66,8 @@ pub struct Attempt {
     pub message: String,
     /// Whether a connection was open, so that the member may have received the request.
     pub was_sent: bool,
+    /// Whether no server accepted the connection in time.
+    pub is_unreachable: bool,
 }
 
 /// One line for each attempt.

@@ -34,7 +34,7 @@ use crate::reloading::Reloading;
 use crate::secured::Secured;
 use crate::verify::{HostCheck, OfServers, Refusal, Rules};
 use crate::words::{Failure, in_words};
-use crate::{Error, Handshake, Pair, Refused, Settings, read};
+use crate::{ConnectError, Error, Handshake, Pair, Refused, Settings, read};
 
 /// The default ports of URLs.
 const HTTP_PORT: u16 = 80;
@@ -198,7 +198,7 @@ impl Connector {
                 _ => system_words(&error),
             };
             let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-            io::Error::new(error.kind(), format!("dial tcp {host}:{port}: {why}"))
+            ConnectError::dial(error.kind(), format!("dial tcp {host}:{port}: {why}"))
         })
     }
 
@@ -250,7 +250,7 @@ impl Connector {
         connector.connect(name, stream).await.map(Secured).map_err(|error| {
             let refused = handshake.refused().map(Refused::with_subject);
             let why = refused.unwrap_or_else(|| Failure::of(&error, None).why);
-            io::Error::new(error.kind(), format!("authentication handshake failed: {why}"))
+            ConnectError::handshake(&error, format!("authentication handshake failed: {why}"))
         })
     }
 
@@ -259,7 +259,10 @@ impl Connector {
         let Some(timeout) = self.connect_timeout else { return self.open_untimed(uri).await };
         time::timeout(timeout, self.open_untimed(uri)).await.unwrap_or_else(|_| {
             let place = uri.authority().map_or("", |authority| authority.as_str());
-            Err(io::Error::new(io::ErrorKind::TimedOut, format!("dial tcp {place}: i/o timeout")))
+            Err(ConnectError::dial(
+                io::ErrorKind::TimedOut,
+                format!("dial tcp {place}: i/o timeout"),
+            ))
         })
     }
 
@@ -271,7 +274,7 @@ impl Connector {
         if let Route::UnixSocket(path) = &self.route {
             let stream = UnixStream::connect(path).await.map_err(|error| {
                 let why = system_words(&error);
-                io::Error::new(error.kind(), format!("dial unix {}: {why}", path.display()))
+                ConnectError::dial(error.kind(), format!("dial unix {}: {why}", path.display()))
             })?;
             return if is_secure {
                 boxed(self.over(stream, host).await)
@@ -287,7 +290,9 @@ impl Connector {
                 tunnel = tunnel.with_auth(credentials.clone());
             }
             let stream = tunnel.call(server).await.map_err(|error| {
-                io::Error::other(format!("proxy {}: {}", proxy.uri(), crate::innermost(&error)))
+                let cause = ConnectError::of(&error);
+                let message = format!("proxy {}: {cause}", proxy.uri());
+                io::Error::other(ConnectError { message, ..cause })
             })?;
             let stream = stream.into_inner();
             return if is_secure { boxed(self.over(stream, host).await) } else { Ok(stream) };

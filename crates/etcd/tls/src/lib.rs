@@ -41,6 +41,7 @@ mod acceptor;
 mod address;
 #[cfg(feature = "authority")]
 pub mod authority;
+mod connect_error;
 mod connector;
 mod error;
 mod expiry;
@@ -66,6 +67,7 @@ pub use rustls;
 
 pub use self::acceptor::{Acceptor, HANDSHAKE_TIMEOUT, Rejected};
 pub use self::address::check_address;
+pub use self::connect_error::{ConnectError, ConnectErrorKind};
 pub use self::connector::{Connector, Stream};
 pub use self::error::{Error, innermost};
 pub use self::expiry::Expiry;

@@ -21,6 +21,7 @@ use pki::{
 use recovery::Timeline;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tls::ConnectErrorKind;
 use tonic::{Code, Status};
 use tracing::{info, warn};
 use urls::Url;
@@ -147,7 +148,7 @@ pub async fn greet(
             Ok(Err(status)) if status.code() == Code::Unavailable => {
                 failures.push(format!("{url}: {}", status.message()));
             }
-            Err(why) if why.contains("no application protocol") => {
+            Err(why) if why.kind == ConnectErrorKind::NoApplicationProtocol => {
                 failures.push(format!("{url}: {why}; is this the port for peers?"));
             }
             Ok(_) => {
@@ -265,7 +266,7 @@ async fn send<T: DeserializeOwned>(
     body: String,
 ) -> Result<T, EnrolmentError> {
     let connector = guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
-    let mut failures = Vec::new();
+    let (mut failures, mut has_unknown_ca) = (Vec::new(), false);
     for url in peers.iter().filter(|url| url.is_secure()) {
         let why = match guest(&connector, url).send(path, Some(body.clone())).await {
             Ok(Ok(response)) => return Ok(response),
@@ -283,13 +284,16 @@ async fn send<T: DeserializeOwned>(
                 }
                 _ => status.message().to_owned(),
             },
-            Err(why) => why,
+            Err(error) => {
+                has_unknown_ca |= error.kind == ConnectErrorKind::UnknownCa;
+                error.message
+            }
         };
         failures.push(format!("{url}: {why}"));
     }
     if failures.is_empty() {
         failures.push("no other machine is known".into());
-    } else if failures.iter().any(|why| why.contains("unknown authority")) {
+    } else if has_unknown_ca {
         failures.push(
             "if this machine has missed a CA rotation, run `etcdd join` with a new token".into(),
         );

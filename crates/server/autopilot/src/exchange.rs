@@ -10,7 +10,7 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tls::http1::Connection;
-use tls::{Connector, innermost};
+use tls::{ConnectError, Connector};
 use tokio::time::timeout;
 use tonic::Status;
 use urls::Url;
@@ -52,7 +52,7 @@ impl Contact<'_> {
         &self,
         path: &str,
         body: Option<String>,
-    ) -> Result<Result<T, Status>, String> {
+    ) -> Result<Result<T, Status>, ConnectError> {
         let Self { connector, url, address, patience } = *self;
         let exchange = async {
             let method = if body.is_some() { Method::PUT } else { Method::GET };
@@ -68,8 +68,8 @@ impl Contact<'_> {
             };
             connection.exchange(request, ANSWER_BYTES_MAX).await
         };
-        let answer = timeout(patience, exchange).await.map_err(|_| "timed out")?;
-        let answer = answer.map_err(|error| innermost(&*error))?;
+        let answer = timeout(patience, exchange).await.map_err(|_| "timed out".to_owned())?;
+        let answer = answer.map_err(|error| ConnectError::of(&*error))?;
         Ok(match serde_json::from_slice::<Result<T, (i32, String)>>(answer.body()) {
             Ok(result) => result.map_err(|(code, message)| Status::new(code.into(), message)),
             Err(_) => {

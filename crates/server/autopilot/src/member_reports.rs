@@ -83,7 +83,7 @@ pub(crate) async fn all(pilot: &Pilot, proposed: Option<&Variables>) -> MemberRe
                     .send(PATH, Some(json(&asked)))
                     .await
             }
-            None => Err("it has no valid peer URL".to_owned()),
+            None => Err("it has no valid peer URL".to_owned().into()),
         };
         let report = report.map_err(|why| format!("does not respond: {why}")).and_then(|it| {
             it.map_err(|status| match status.code() {

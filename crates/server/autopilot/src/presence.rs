@@ -171,7 +171,8 @@ async fn send<T: serde::de::DeserializeOwned>(
 ) -> Result<Result<T, Status>, String> {
     let (url, address) = contact.split_once(AT).unwrap_or((contact, ""));
     let url = &url.parse::<Url>().map_err(|error| error.to_string())?;
-    Contact { connector, url, address: address.parse().ok(), patience }.send(path, body).await
+    let contact = Contact { connector, url, address: address.parse().ok(), patience };
+    contact.send(path, body).await.map_err(|error| error.message)
 }
 
 async fn report(pilot: &Pilot) -> Shown {

@@ -7,7 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::request::Builder;
 use axum::http::{Response, StatusCode, Uri, header};
 use bytes::Bytes;
-use tls::{Connector, Settings, http1, innermost};
+use tls::{ConnectError, ConnectErrorKind, Connector, Settings, http1, innermost};
 use tower_service::Service;
 use urls::{Target, Url};
 
@@ -50,15 +50,11 @@ impl Connection {
     pub(crate) async fn open(connector: &Connector, url: &str) -> Result<Self, DialError> {
         let (mut connector, uri) = route(connector, url).map_err(DialError::Absent)?;
         let host = uri.authority().map(ToString::to_string).unwrap_or_default();
-        let stream = connector.call(uri).await.map_err(|error| {
-            let why = error.to_string();
-            // The connector's errors begin as those of Go do, if they precede the handshake.
-            if why.starts_with("dial ") {
-                DialError::Absent(why)
-            } else {
-                DialError::Handshake(why)
-            }
-        })?;
+        let stream =
+            connector.call(uri).await.map_err(|error| match ConnectError::of(&error).kind {
+                ConnectErrorKind::Dial(_) => DialError::Absent(error.to_string()),
+                _ => DialError::Handshake(error.to_string()),
+            })?;
         let sender = http1::Connection::over(stream).await;
         Ok(Self { sender: sender.map_err(|error| DialError::Handshake(innermost(&error)))?, host })
     }

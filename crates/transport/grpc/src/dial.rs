@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 
 use futures_util::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
-use tls::{Stream, innermost};
+use tls::{ConnectError, ConnectErrorKind, Stream, innermost};
 use tokio::sync::oneshot;
 use tokio::time;
 use tonic::codegen::Service;
@@ -25,9 +25,6 @@ use crate::tunnel;
 use crate::wire;
 use crate::wire::generated::Nothing;
 use crate::wire::generated::peer_client::PeerClient;
-
-/// Go's words for the alert with which a server refuses all offered protocols.
-const NO_PROTOCOL: &str = "no application protocol";
 
 /// The connection for requests. Opens it if there is none.
 pub(crate) async fn channel(line: &PeerLink) -> Result<Arc<Channel>, String> {
@@ -94,7 +91,7 @@ async fn directly(line: &PeerLink, url: &str) -> Result<Channel, Failure> {
         connector(&line.local.dialer.http2, url, socket).call(uri).await.map_err(|error| {
             // A proxy can refuse HTTP/2 during the handshake of TLS.
             let why = innermost(&error);
-            if why.contains(NO_PROTOCOL) {
+            if ConnectError::of(&error).kind == ConnectErrorKind::NoApplicationProtocol {
                 Failure::NoGrpc(why)
             } else {
                 Failure::NoConnection(why)

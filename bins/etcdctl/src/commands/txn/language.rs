@@ -102,7 +102,7 @@ pub(super) fn operation(line: &[u8]) -> Result<Operation, Failure> {
         Parsed::new(flags).read(rest).map_err(|error| {
             let why = match error {
                 FlagError::Help => "--help is not supported in a transaction".to_owned(),
-                FlagError::Wrong(why) => why,
+                error => error.to_string(),
             };
             Failure::input(format!("invalid txn request: {shown} ({why})"))
         })

@@ -9,7 +9,7 @@ use go::quote;
 use super::FLAGS;
 use crate::commands::txn::words;
 use crate::failure::Failure;
-use crate::flags::{FlagError, Parsed};
+use crate::flags::Parsed;
 
 /// The variables that replace the arguments of `watch`.
 #[derive(Clone, Debug, Default)]
@@ -67,10 +67,9 @@ impl Line {
             b"watch" => {}
             _ => return invalid("only support watch"),
         }
-        let flags = Parsed::new(&FLAGS).read(rest).map_err(|error| match error {
-            FlagError::Help => Failure::arguments("pflag: help requested"),
-            FlagError::Wrong(why) => Failure::arguments(why),
-        })?;
+        let flags = Parsed::new(&FLAGS)
+            .read(rest)
+            .map_err(|error| Failure::arguments(error.to_string()))?;
         let (arguments, command) = split(&flags, variables)?;
         match watch_of(&flags, &arguments) {
             Ok(watch) => Ok(Self::Watch(Wanted { watch, command })),

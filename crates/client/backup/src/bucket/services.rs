@@ -57,7 +57,7 @@ impl BucketOptions {
     fn text(&self, names: &[&str]) -> Result<Option<&str>, Error> {
         match names.iter().find_map(|name| self.variables.get_key_value(*name)) {
             Some((name, value)) if !is_printable(value) => {
-                Err(Error(format!("{name} contains a character that is not printable ASCII")))
+                Err(Error::new(format!("{name} contains a character that is not printable ASCII")))
             }
             found => Ok(found.map(|(_, value)| value.as_str())),
         }
@@ -66,7 +66,10 @@ impl BucketOptions {
     fn url(&self, names: &[&str]) -> Result<Option<&str>, Error> {
         let text = self.text(names)?.map(|text| text.trim_end_matches('/'));
         if text.is_some_and(|text| parse_url(text).is_none()) {
-            return Err(Error(format!("{} must be a URL with http or https", names.join(" or "))));
+            return Err(Error::new(format!(
+                "{} must be a URL with http or https",
+                names.join(" or ")
+            )));
         }
         Ok(text)
     }
@@ -78,7 +81,7 @@ impl BucketOptions {
 
     fn is_true(&self, name: &str) -> Result<bool, Error> {
         let value = self.any(name).map_or(Ok(false), go::parse_bool);
-        value.map_err(|_| Error(format!("{name} must be true or false")))
+        value.map_err(|_| Error::new(format!("{name} must be true or false")))
     }
 
     /// Metadata services use plain HTTP, so their requests never go to the proxy.
@@ -98,7 +101,7 @@ impl BucketOptions {
             let is_direct = |url: Uri| matcher("http://any", exceptions).intercept(&url).is_none();
             if !bucket_url.and_then(parse_url).is_some_and(is_direct) {
                 let form = "http[s]://[user:password@]host[:port]";
-                return Err(Error(format!("HTTPS_PROXY must have the form {form}")));
+                return Err(Error::new(format!("HTTPS_PROXY must have the form {form}")));
             }
             proxy = "";
         }
@@ -119,7 +122,7 @@ pub(super) fn open(scheme: &str, bucket: &str, options: &BucketOptions) -> Resul
         "gs" => google(bucket, options),
         #[cfg(feature = "azure")]
         "az" => azure(bucket, options),
-        other => Err(Error(match other {
+        other => Err(Error::new(match other {
             "gs" => without("gcs"),
             "az" => without("azure"),
             _ => "the target must be a directory or s3://bucket/prefix, gs://… or az://…".into(),
@@ -154,7 +157,7 @@ fn bucket_url(bucket: &str, options: &BucketOptions) -> Result<String, Error> {
     let endpoint = options.text(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])?;
     let endpoint = endpoint.ok_or_else(|| needs("--s3-endpoint or AWS_ENDPOINT_URL_S3"))?;
     // The message omits the URL, because an invalid one may contain a password.
-    let invalid = || Error("the S3 endpoint must have the form http[s]://host[:port]".into());
+    let invalid = || Error::new("the S3 endpoint must have the form http[s]://host[:port]".into());
     let url = parse_url(endpoint).filter(|url| url.path() == "/" && url.query().is_none());
     let parts = url.ok_or_else(invalid)?.into_parts();
     let (scheme, host) = parts.scheme.zip(parts.authority).ok_or_else(invalid)?;
@@ -165,7 +168,7 @@ fn bucket_url(bucket: &str, options: &BucketOptions) -> Result<String, Error> {
     } else {
         format!("{scheme}://{bucket}.{host}")
     };
-    parse_url(&url).map(|_| url).ok_or_else(|| Error(format!("{bucket:?} is not a host name")))
+    parse_url(&url).map(|_| url).ok_or_else(|| Error::new(format!("{bucket:?} is not a host name")))
 }
 
 /// The settings of the first source of credentials that has a variable. An incomplete source is an
@@ -182,7 +185,7 @@ fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, Str
         ]
     } else if let Some(file) = options.any("AWS_WEB_IDENTITY_TOKEN_FILE") {
         let sts = options.url(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"])?.unwrap_or(&regional);
-        parse_url(sts).ok_or_else(|| Error(format!("{region:?} is not a region")))?;
+        parse_url(sts).ok_or_else(|| Error::new(format!("{region:?} is not a region")))?;
         vec![
             (Key::WebIdentityTokenFile, Some(file)),
             (Key::RoleArn, Some(required("AWS_ROLE_ARN")?)),
@@ -191,7 +194,7 @@ fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, Str
         ]
     } else if let Some(path) = options.text(&["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"])? {
         if !path.starts_with('/') || path.parse::<Uri>().is_err() {
-            return Err(Error("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI must be a path".into()));
+            return Err(Error::new("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI must be a path".into()));
         }
         vec![(Key::ContainerCredentialsRelativeUri, Some(path))]
     } else if let Some(url) = options.url(&["AWS_CONTAINER_CREDENTIALS_FULL_URI"])? {
@@ -203,7 +206,9 @@ fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, Str
         let token = go::read_input_to_string(Path::new(file))
             .map_err(Error::file("read", Path::new(file)))?;
         if !is_printable(&token) {
-            return Err(Error(format!("{file:?} must contain only a token, without a line break")));
+            return Err(Error::new(format!(
+                "{file:?} must contain only a token, without a line break"
+            )));
         }
         vec![
             (Key::ContainerCredentialsFullUri, Some(url)),
@@ -243,7 +248,7 @@ fn azure(container: &str, options: &BucketOptions) -> Result<Service, Error> {
     use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
 
     let account = options.text(&["AZURE_STORAGE_ACCOUNT_NAME"])?;
-    let missing = || Error("a target in Azure needs AZURE_STORAGE_ACCOUNT_NAME".into());
+    let missing = || Error::new("a target in Azure needs AZURE_STORAGE_ACCOUNT_NAME".into());
     let account = account.ok_or_else(missing)?;
     let mut builder = MicrosoftAzureBuilder::new()
         .with_account(account)
@@ -287,11 +292,11 @@ fn is_printable(text: &str) -> bool {
 }
 
 fn needs(what: &str) -> Error {
-    Error(format!("a target in S3 needs {what}"))
+    Error::new(format!("a target in S3 needs {what}"))
 }
 
 fn unusable(error: object_store::Error) -> Error {
-    Error(error.to_string())
+    Error::new(error.to_string())
 }
 
 #[cfg(test)]
@@ -336,7 +341,7 @@ mod tests {
             (&[("AWS_EC2_METADATA_DISABLED", "true")], "needs AWS_ACCESS_KEY_ID"),
         ] {
             let error = s3_credentials(&options(variables), "region").expect_err(expected);
-            assert!(error.0.contains(expected), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
         }
     }
 }

@@ -77,7 +77,7 @@ fn a_given_flag_is_distinguished_from_its_default() {
 #[test]
 fn mistakes_read_as_those_of_pflag() {
     let wrong = |arguments: &[&str]| match read(arguments) {
-        Err(FlagError::Wrong(what)) => what,
+        Err(error) => error.to_string(),
         other => panic!("{arguments:?}: {other:?}"),
     };
     assert_eq!(wrong(&["--bogus"]), "unknown flag: --bogus");

@@ -153,8 +153,8 @@ impl Access {
             match &contact.endpoint {
                 None => Ok(self.read_own_metrics().await.map(|metrics| (metrics, Some(0..=0)))),
                 Some(endpoint) => match self.metrics(endpoint).await {
-                    Err(why) if why.contains("connection refused") => Err(Miss::Down(why)),
-                    page => Ok(page),
+                    Err(why) if why.is_refused() => Err(Miss::Down(why.message)),
+                    page => Ok(page.map_err(|why| why.message)),
                 },
             }
         };
@@ -180,12 +180,12 @@ impl Access {
     pub(super) async fn metrics(
         &self,
         endpoint: &str,
-    ) -> Result<(Metrics, Option<RangeInclusive<i64>>), String> {
+    ) -> Result<(Metrics, Option<RangeInclusive<i64>>), tls::ConnectError> {
         let sent_ms = now_ms();
         let (head, text) =
             page::with_head(endpoint, "/metrics", self.tls.as_ref(), self.timeout).await?;
         if head.status != StatusCode::OK {
-            return Err(format!("/metrics answers {}", head.status));
+            return Err(format!("/metrics answers {}", head.status).into());
         }
         let date = head.headers.get(header::DATE);
         let date = date.and_then(|date| DateTimeParser::new().parse_timestamp(date).ok());

@@ -11,7 +11,7 @@ use tower_service::Service;
 
 use super::{Connector, KEEPALIVE_IDLE, Route};
 use crate::authority::{Authority, Subject};
-use crate::{Acceptor, Settings};
+use crate::{Acceptor, ConnectError, ConnectErrorKind, Settings};
 
 /// An address that does not answer. Its listener's queue is full, so the kernel drops packets for
 /// new connections.
@@ -168,8 +168,24 @@ async fn errors_name_the_address() {
     let connector = Connector::new(&Settings::default(), &[]);
     let error = connector.connect_plain("127.0.0.1", port).await.expect_err("it does not listen");
     assert_eq!(error.to_string(), format!("dial tcp 127.0.0.1:{port}: connection refused"));
+    assert!(ConnectError::of(&error).is_refused());
     let connector = connector.with_unix_socket("/nowhere/socket");
     let error = connector.open(&Uri::from_static("http://localhost")).await.err();
     let error = error.expect("there is no such socket").to_string();
     assert_eq!(error, "dial unix /nowhere/socket: no such file or directory");
+}
+
+#[tokio::test]
+async fn a_failed_handshake_has_a_kind() {
+    let (own, foreign) = (Security::new(), Security::new());
+    for (server, protocol, kind) in [
+        (&own, b"h3", ConnectErrorKind::NoApplicationProtocol),
+        (&foreign, b"h2", ConnectErrorKind::UnknownCa),
+    ] {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let (connector, acceptor) = (own.connector(), Acceptor::new(&server.settings, &[protocol]));
+        let (result, _) =
+            tokio::join!(connector.over(near, "localhost"), acceptor.accept(far, None));
+        assert_eq!(result.err().map(|error| ConnectError::of(&error).kind), Some(kind));
+    }
 }

@@ -1,0 +1,73 @@
+//! Why a connection could not be opened.
+
+use std::error::Error;
+use std::{io, iter};
+
+use rustls::{AlertDescription, CertificateError};
+
+use crate::innermost;
+
+/// The step at which a [`Connector`](crate::Connector) failed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum ConnectErrorKind {
+    /// No server accepted the connection in time.
+    Dial(io::ErrorKind),
+    /// The server supports none of the offered ALPN protocols.
+    NoApplicationProtocol,
+    /// No trusted CA has signed the server's certificate.
+    UnknownCa,
+    /// Any other failure, such as another handshake error or a broken connection.
+    Other,
+}
+
+/// A failed connection or request. Its text matches Go's, because operators search for it.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct ConnectError {
+    /// What failed.
+    pub kind: ConnectErrorKind,
+    /// The reason, for users.
+    pub message: String,
+}
+
+impl ConnectError {
+    /// Finds the connector's error among the sources of `error`. Without one, the kind is
+    /// [`ConnectErrorKind::Other`].
+    #[must_use]
+    pub fn of(error: &(dyn Error + 'static)) -> Self {
+        let own = iter::successors(Some(error), |&error| error.source())
+            .find_map(|error| error.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref::<Self>());
+        own.cloned().unwrap_or_else(|| innermost(error).into())
+    }
+
+    /// Whether nothing listens at the address.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        self.kind == ConnectErrorKind::Dial(io::ErrorKind::ConnectionRefused)
+    }
+
+    pub(crate) fn dial(kind: io::ErrorKind, message: String) -> io::Error {
+        io::Error::new(kind, Self { kind: ConnectErrorKind::Dial(kind), message })
+    }
+
+    pub(crate) fn handshake(cause: &io::Error, message: String) -> io::Error {
+        let kind = match cause.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
+                ConnectErrorKind::NoApplicationProtocol
+            }
+            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                ConnectErrorKind::UnknownCa
+            }
+            _ => ConnectErrorKind::Other,
+        };
+        io::Error::new(cause.kind(), Self { kind, message })
+    }
+}
+
+impl From<String> for ConnectError {
+    fn from(message: String) -> Self {
+        Self { kind: ConnectErrorKind::Other, message }
+    }
+}
