@@ -3,9 +3,9 @@
 use std::error::Error;
 use std::{io, iter};
 
-use rustls::{AlertDescription, CertificateError};
+use rustls::{AlertDescription, ClientConfig};
 
-use crate::innermost;
+use crate::{Handshake, innermost};
 
 /// The step at which a [`Connector`](crate::Connector) failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -52,14 +52,16 @@ impl ConnectError {
         io::Error::new(kind, Self { kind: ConnectErrorKind::Dial(kind), message })
     }
 
-    pub(crate) fn handshake(cause: &io::Error, message: String) -> io::Error {
+    pub(crate) fn handshake(
+        handshake: &Handshake<ClientConfig>,
+        cause: &io::Error,
+        message: String,
+    ) -> io::Error {
         let kind = match cause.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
                 ConnectErrorKind::NoApplicationProtocol
             }
-            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                ConnectErrorKind::UnknownCa
-            }
+            _ if handshake.has_unknown_ca() => ConnectErrorKind::UnknownCa,
             _ => ConnectErrorKind::Other,
         };
         io::Error::new(cause.kind(), Self { kind, message })

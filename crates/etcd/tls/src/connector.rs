@@ -250,7 +250,11 @@ impl Connector {
         connector.connect(name, stream).await.map(Secured).map_err(|error| {
             let refused = handshake.refused().map(Refused::with_subject);
             let why = refused.unwrap_or_else(|| Failure::of(&error, None).why);
-            ConnectError::handshake(&error, format!("authentication handshake failed: {why}"))
+            ConnectError::handshake(
+                &handshake,
+                &error,
+                format!("authentication handshake failed: {why}"),
+            )
         })
     }
 

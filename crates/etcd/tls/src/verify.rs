@@ -53,7 +53,7 @@ pub struct Handshake<C> {
 
 /// The place where a verifier stores why it refused a certificate.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refusal(Arc<OnceLock<Refused>>);
+pub(crate) struct Refusal(Arc<OnceLock<(Fault, Refused)>>);
 
 impl<C> Handshake<C> {
     /// Passes the place for a refusal to `configure`, which makes the configuration.
@@ -71,15 +71,20 @@ impl<C> Handshake<C> {
     /// The certificate of the other side that was refused, if one was.
     #[must_use]
     pub fn refused(&self) -> Option<&Refused> {
-        self.refusal.0.get()
+        self.refusal.0.get().map(|(_, refused)| refused)
+    }
+
+    /// Whether the certificate was refused because no trusted CA has signed it.
+    pub(crate) fn has_unknown_ca(&self) -> bool {
+        matches!(self.refusal.0.get(), Some((Fault::Invalid(Problem::UnknownAuthority), _)))
     }
 }
 
 impl Refusal {
     /// Stores the reason. Returns the error with which `rustls` sends the right alert.
-    fn keep(&self, refused: Refused, alert: CertificateError) -> rustls::Error {
+    fn keep(&self, fault: Fault, refused: Refused, alert: CertificateError) -> rustls::Error {
         // The place is still free, because a handshake refuses at most one certificate.
-        self.0.get_or_init(|| refused);
+        self.0.get_or_init(|| (fault, refused));
         alert.into()
     }
 }
@@ -98,6 +103,7 @@ pub(crate) struct Rules {
 }
 
 /// What is wrong with a certificate.
+#[derive(Debug)]
 enum Fault {
     /// It violates the rules of X.509.
     Invalid(Problem),
@@ -222,7 +228,7 @@ impl ClientCertVerifier for OfClients {
                 Fault::Revoked => CertificateError::Revoked,
                 Fault::Invalid(Problem::Other) | Fault::NotAllowed => BAD_CERTIFICATE,
             };
-            self.refusal.keep(*refused, alert)
+            self.refusal.keep(fault, *refused, alert)
         })
     }
 
@@ -298,7 +304,8 @@ impl ServerCertVerifier for OfServers {
             };
             let checked = rules.check(certificate, others, usage, now);
             // Go's clients send the same alert for every problem.
-            checked.map_err(|(_, refused)| self.refusal.keep(*refused, BAD_CERTIFICATE))?;
+            checked
+                .map_err(|(fault, refused)| self.refusal.keep(fault, *refused, BAD_CERTIFICATE))?;
         }
         Ok(ServerCertVerified::assertion())
     }
