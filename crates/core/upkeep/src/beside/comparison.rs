@@ -177,11 +177,8 @@ impl Comparisons {
                     .caught_up
                     .extend(answers.iter().filter(|(_, one)| one.is_ok()).map(|(id, _)| id));
                 answers.retain(|_, one| !matches!(one, Err(TaskError::Call(_))) || is_unknown(one));
-                Ok(Phase::AskingHashes(Broadcast::begin(
-                    io,
-                    answers.into_keys(),
-                    Question::Hash(0),
-                )))
+                let asked = answers.into_keys();
+                Ok(Phase::AskingHashes(Broadcast::begin(io, asked, Question::Hash(0))))
             }
             Phase::AskingHashes(broadcast) => {
                 for (id, answer) in broadcast.wait(io)? {
