@@ -21,7 +21,7 @@ use crate::signals;
 pub(crate) static FLAGS: [Flag; 4] = [
     Flag::new("data-dir", FlagType::String, "read a stopped member's directory, not a cluster"),
     IDENTITY,
-    Flag::new("snapshot", FlagType::String, "read a snapshot file or a folder of backups"),
+    Flag::new("snapshot", FlagType::String, "read a snapshot file or a backup directory"),
     Flag::new("wal-dir", FlagType::String, "directory of the raft log, if not in --data-dir"),
 ];
 

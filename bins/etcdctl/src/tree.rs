@@ -19,7 +19,8 @@ type Run = crate::command::Run<Call>;
 /// The root of the table: the program itself.
 pub(crate) static ROOT: Command = Command::group(
     "etcdctl",
-    "Reads, writes and watches the keys of an etcd cluster, and manages its members.",
+    "The command-line client for etcdd and etcd.\n\n\
+     Each global flag has an environment variable: --endpoints is ETCDCTL_ENDPOINTS.",
     &GROUPS,
 )
 .shared(&FLAGS);
@@ -29,8 +30,8 @@ static GROUPS: [(&str, &[Command]); 7] = [
     ("Inspecting and copying keys:", &INSPECT),
     ("Cluster and members:", &CLUSTER),
     ("Locks and elections:", &CONCURRENCY),
-    ("Users and roles:", &AUTH),
-    ("Limits for tenants:", &TENANTS),
+    ("Authentication and RBAC:", &AUTH),
+    ("Quotas and rate limits:", &TENANTS),
     ("Other commands:", &OWN),
 ];
 
@@ -41,6 +42,7 @@ static KEYS: [Command; 7] = [
         "Discards the history of all keys before a revision.",
         kv::compaction,
     )
+    .examples(&["etcdctl compaction 1200"])
     .flags(&kv::COMPACTION_FLAGS),
     Command::new(
         "del",
@@ -49,6 +51,7 @@ static KEYS: [Command; 7] = [
          With [range_end], it deletes all keys from <key> up to, but not including, [range_end].",
         kv::del,
     )
+    .examples(&["etcdctl del /app/color", "etcdctl del /app/ --prefix"])
     .flags(&kv::DEL_FLAGS),
     Command::new(
         "get",
@@ -57,6 +60,11 @@ static KEYS: [Command; 7] = [
          With [range_end], it reads all keys from <key> up to, but not including, [range_end].",
         kv::get,
     )
+    .examples(&[
+        "etcdctl get /app/color",
+        "etcdctl get /app/ --prefix --keys-only",
+        "etcdctl get /app/color --snapshot backup.db",
+    ])
     .flags(&kv::GET_FLAGS)
     .shared(&offline::FLAGS),
     Command::group("lease", "Grants, renews, revokes and lists leases.", &[("Commands:", &LEASE)]),
@@ -68,6 +76,10 @@ static KEYS: [Command; 7] = [
          Write `--` before a key or a value that begins with a dash.",
         kv::put,
     )
+    .examples(&[
+        "etcdctl put /app/color blue",
+        "etcdctl put /workers/a up --lease 694da2d106c23d08",
+    ])
     .flags(&kv::PUT_FLAGS),
     Command::new(
         "txn",
@@ -81,6 +93,7 @@ static KEYS: [Command; 7] = [
          get, put or del with its arguments and flags.",
         txn::txn,
     )
+    .examples(&["etcdctl txn --interactive", "etcdctl txn < transaction.txt"])
     .short("t")
     .flags(&txn::FLAGS),
     Command::new(
@@ -95,31 +108,40 @@ static KEYS: [Command; 7] = [
          the change to this command.",
         watch::watch,
     )
+    .examples(&[
+        "etcdctl watch /app/ --prefix",
+        "etcdctl watch /app/config -- systemctl reload app",
+    ])
     .flags(&watch::FLAGS),
 ];
 
 static LEASE: [Command; 5] = [
-    Command::new("grant", "<ttl>", "Grants a lease with a TTL in seconds.", lease::grant),
+    Command::new("grant", "<ttl>", "Grants a lease with a TTL in seconds.", lease::grant)
+        .examples(&["etcdctl lease grant 60"]),
     Command::new(
         "keep-alive",
         "<lease_id>",
         "Renews a lease repeatedly, until it expires or is revoked.",
         lease::keep_alive,
     )
+    .examples(&["etcdctl lease keep-alive 694da2d106c23d08"])
     .flags(&lease::KEEP_ALIVE_FLAGS),
-    Command::new("list", "", "Lists the IDs of all leases.", lease::list),
+    Command::new("list", "", "Lists the IDs of all leases.", lease::list)
+        .examples(&["etcdctl lease list"]),
     Command::new(
         "revoke",
         "<lease_id>",
         "Revokes a lease and deletes the keys that are attached to it.",
         lease::revoke,
-    ),
+    )
+    .examples(&["etcdctl lease revoke 694da2d106c23d08"]),
     Command::new(
         "timetolive",
         "<lease_id>",
         "Shows the TTL and the remaining time of a lease.",
         lease::timetolive,
     )
+    .examples(&["etcdctl lease timetolive 694da2d106c23d08 --keys"])
     .flags(&lease::TIMETOLIVE_FLAGS),
 ];
 
@@ -131,6 +153,10 @@ static INSPECT: [Command; 6] = [
          The signs are + for an added key, - for a removed one, and ~ for another value or lease.",
         if_inspect(diff::diff),
     )
+    .examples(&[
+        "etcdctl diff /app/ --from-rev 1200 --values",
+        "etcdctl diff --to-endpoints 10.0.1.1:2379",
+    ])
     .flags(&diff::FLAGS)
     .shared(&offline::FLAGS),
     Command::new(
@@ -141,6 +167,7 @@ static INSPECT: [Command; 6] = [
          prefix with a quota is always exact.",
         if_inspect(usage::du),
     )
+    .examples(&["etcdctl du /registry/ --depth 2"])
     .flags(&usage::DU_FLAGS)
     .shared(&offline::FLAGS),
     Command::new(
@@ -149,6 +176,7 @@ static INSPECT: [Command; 6] = [
         "Writes keys with their values and leases as JSON lines.",
         if_inspect(export::export),
     )
+    .examples(&["etcdctl export /app/ -o app.jsonl", "etcdctl export /app/ --snapshot backup.db"])
     .flags(&export::FLAGS)
     .shared(&offline::FLAGS),
     Command::new(
@@ -159,14 +187,16 @@ static INSPECT: [Command; 6] = [
          keys that differ are written, so the command is safe to repeat.",
         if_inspect(import::import),
     )
+    .examples(&["etcdctl import app.jsonl --dry-run", "etcdctl import app.jsonl --keep-existing"])
     .flags(&import::FLAGS),
     Command::new(
         "top",
         "",
         "Shows the prefixes and clients with the most requests, bytes or watchers.\n\n\
-         It sums the traffic of all endpoints. It needs etcdd, and the role root.",
+         It sums the traffic of all endpoints. It needs etcdd and the root role.",
         if_inspect(top::top),
     )
+    .examples(&["etcdctl top --cluster --sort-by bytes"])
     .short("to")
     .flags(&top::FLAGS)
     .shared(&endpoint::CLUSTER_FLAG),
@@ -177,6 +207,7 @@ static INSPECT: [Command; 6] = [
          The numbers of keys are exact. Sizes with ~ are estimated from a sample.",
         if_inspect(usage::tree),
     )
+    .examples(&["etcdctl tree /app/"])
     .flags(&usage::TREE_FLAGS)
     .shared(&offline::FLAGS),
 ];
@@ -185,7 +216,7 @@ static CLUSTER: [Command; 15] = [
     Command::group("alarm", "Lists and disarms alarms.", &[("Commands:", &ALARM)]),
     Command::group(
         "autopilot",
-        "Shows and sets what a cluster with --autopilot aims at, and what has happened.",
+        "Shows autopilot status and events, or sets the number of voters.",
         &[("Commands:", &autopilot::COMMANDS)],
     ),
     Command::group(
@@ -215,19 +246,25 @@ static CLUSTER: [Command; 15] = [
         "Defragments the database of each endpoint, one after the other.",
         maintenance::defrag,
     )
+    .examples(&["etcdctl defrag --cluster"])
     .flags(&endpoint::CLUSTER_FLAG),
     Command::new(
         "doctor",
         "",
-        "Examines the cluster, and says what is wrong and how to mend it.\n\n\
+        "Troubleshoots the cluster: reports problems, and how to fix them.\n\n\
          It changes nothing. The exit code is 1 if action is needed, and 2 if the cluster cannot\n\
-         be examined. docs/doctor.md lists the findings and their thresholds.",
+         be examined. docs/reference/doctor.md lists the findings and their thresholds.",
         doctor::RUN,
     )
+    .examples(&["etcdctl doctor", "etcdctl doctor --ignore auth-disabled -w json"])
     .flags(&doctor::FLAGS)
     .shared(&backup::S3_FLAGS),
-    Command::group("downgrade", "Lowers the cluster's version.", &[("Commands:", &DOWNGRADE)])
-        .short("do"),
+    Command::group(
+        "downgrade",
+        "Lowers the etcd version that the cluster reports.",
+        &[("Commands:", &DOWNGRADE)],
+    )
+    .short("do"),
     Command::group(
         "endpoint",
         "Shows the status, the health or the data hash of each endpoint.",
@@ -241,8 +278,8 @@ static CLUSTER: [Command; 15] = [
     ),
     Command::group(
         "migrate",
-        "Guides the move of a running cluster from etcd to etcdd, and back.\n\n\
-         If authentication is enabled, these commands need the role root.",
+        "Migrates a running cluster from etcd to etcdd, or back.\n\n\
+         If authentication is enabled, these commands need the root role.",
         &[("Commands:", &migrate::COMMANDS)],
     ),
     Command::new(
@@ -250,8 +287,13 @@ static CLUSTER: [Command; 15] = [
         "<member_id>",
         "Makes another member the leader.\n\nThe current leader must be one of --endpoints.",
         maintenance::move_leader,
+    )
+    .examples(&["etcdctl move-leader 8e9e05c52164694d"]),
+    Command::group(
+        "snapshot",
+        "Saves a snapshot. To restore one, use `etcdutl snapshot restore`.",
+        &[("Commands:", &SNAPSHOT)],
     ),
-    Command::group("snapshot", "Saves the database of a member.", &[("Commands:", &SNAPSHOT)]),
     Command::group(
         "token",
         "Creates, lists and revokes the tokens for `etcdd join`.",
@@ -259,27 +301,30 @@ static CLUSTER: [Command; 15] = [
     ),
     Command::group(
         "upgrade",
-        "Ends the upgrade of a cluster to a newer release of etcdd.",
+        "Shows or finishes a rolling upgrade of etcdd.",
         &[("Commands:", &upgrade::COMMANDS)],
     ),
 ];
 
 static BACKUP: [Command; 5] = [
-    Command::new("list", "<target>", "Lists the backups, oldest first.", if_backup(backup::list)),
+    Command::new("list", "<target>", "Lists the backups, oldest first.", if_backup(backup::list))
+        .examples(&["etcdctl backup list /mnt/backups/etcdd"]),
     Command::new(
         "prune",
         "<target>",
         "Deletes the backups that neither --keep nor --keep-for retains.",
         if_backup(backup::prune),
     )
+    .examples(&["etcdctl backup prune /mnt/backups/etcdd --keep-for 7d"])
     .flags(&backup::PRUNE_FLAGS),
     Command::new(
         "restore",
         "<target> <filename>",
-        "Writes a snapshot file from the backups, by default from the newest.\n\n\
+        "Writes a snapshot file from the newest backup, or for a point-in-time restore.\n\n\
          `etcdutl snapshot restore` creates a data directory from this file.",
         if_backup(backup::restore),
     )
+    .examples(&["etcdctl backup restore /mnt/backups/etcdd restore.db --time 2026-01-31T15:04:05Z"])
     .flags(&backup::RESTORE_FLAGS),
     Command::new(
         "save",
@@ -288,14 +333,16 @@ static BACKUP: [Command; 5] = [
          With --keep or --keep-for, it then deletes older backups.",
         if_backup(backup::save),
     )
+    .examples(&["etcdctl backup save /mnt/backups/etcdd --keep-for 7d"])
     .flags(&backup::SAVE_FLAGS),
     Command::new(
         "verify",
         "<target>",
         "Restores a backup into a temporary member, and checks the hash of its keys.\n\n\
-         It needs etcdutl and etcdd beside this program or in PATH, and space in TMPDIR.",
+         It needs etcdutl and etcdd next to this binary or in PATH, and space in TMPDIR.",
         if_backup(backup::verify),
     )
+    .examples(&["etcdctl backup verify /mnt/backups/etcdd --identity-file etcdd-backups.key"])
     .flags(&backup::VERIFY_FLAGS),
 ];
 
@@ -306,22 +353,28 @@ static SNAPSHOT: [Command; 1] = [Command::new(
      The file is created or replaced only when its SHA-256 is verified. There is no timeout\n\
      unless --command-timeout is set.",
     snapshot::save,
-)];
+)
+.examples(&["etcdctl snapshot save backup.db"])];
 
 static ALARM: [Command; 2] = [
-    Command::new("disarm", "", "Disarms every active alarm.", maintenance::alarm_disarm),
-    Command::new("list", "", "Lists the active alarms.", maintenance::alarm_list),
+    Command::new("disarm", "", "Disarms every active alarm.", maintenance::alarm_disarm)
+        .examples(&["etcdctl alarm disarm"]),
+    Command::new("list", "", "Lists the active alarms.", maintenance::alarm_list)
+        .examples(&["etcdctl alarm list"]),
 ];
 
 static DOWNGRADE: [Command; 3] = [
-    Command::new("cancel", "", "Cancels the downgrade.", downgrade::cancel),
-    Command::new("enable", "<version>", "Begins a downgrade to this version.", downgrade::enable),
+    Command::new("cancel", "", "Cancels the downgrade.", downgrade::cancel)
+        .examples(&["etcdctl downgrade cancel"]),
+    Command::new("enable", "<version>", "Begins a downgrade to this version.", downgrade::enable)
+        .examples(&["etcdctl downgrade enable 3.6"]),
     Command::new(
         "validate",
         "<version>",
         "Checks whether a downgrade to this version is possible.",
         downgrade::validate,
-    ),
+    )
+    .examples(&["etcdctl downgrade validate 3.6"]),
 ];
 
 static ENDPOINT: [Command; 3] = [
@@ -331,20 +384,23 @@ static ENDPOINT: [Command; 3] = [
         "Prints a hash of the keys and their history for each endpoint.",
         endpoint::hashkv,
     )
+    .examples(&["etcdctl endpoint hashkv --cluster"])
     .flags(&endpoint::HASHKV_FLAGS),
     Command::new(
         "health",
         "",
         "Checks whether each endpoint is healthy.\n\n\
-         An endpoint is healthy if it answers a linearizable read and reports no alarm.",
+         An endpoint is healthy if it serves a linearizable read and reports no alarm.",
         endpoint::health,
-    ),
+    )
+    .examples(&["etcdctl endpoint health --cluster"]),
     Command::new(
         "status",
         "",
         "Prints the version, the database size and the raft state of each endpoint.",
         endpoint::status,
     )
+    .examples(&["etcdctl endpoint status --cluster -w table"])
     .flags(&endpoint::STATUS_FLAGS),
 ];
 
@@ -356,20 +412,27 @@ static MEMBER: [Command; 7] = [
          It also prints the settings with which to start the new member.",
         member::add,
     )
+    .examples(&["etcdctl member add m4 --learner --peer-urls https://10.0.0.4:2380"])
     .flags(&member::ADD_FLAGS),
     autopilot::DRAIN,
     Command::new("list", "", "Lists the members and their URLs.", member::list)
+        .examples(&["etcdctl member list -w table"])
         .flags(&member::LIST_FLAGS),
-    Command::new("promote", "<member_id>", "Makes a learner a voting member.", member::promote),
-    Command::new("remove", "<member_id>", "Removes a member.", member::remove).short("re"),
+    Command::new("promote", "<member_id>", "Makes a learner a voting member.", member::promote)
+        .examples(&["etcdctl member promote 8e9e05c52164694d"]),
+    Command::new("remove", "<member_id>", "Removes a member.", member::remove)
+        .examples(&["etcdctl member remove 8e9e05c52164694d"])
+        .short("re"),
     Command::new(
         "repair",
         "<member_id>",
         "Replaces the data of a member with a verified copy.\n\nA majority of the voters must have \
-         the same data, or nothing is changed. The member must run. Its alarm CORRUPT is cleared.",
+         the same data, or nothing is changed. The member must run. Its CORRUPT alarm is cleared.",
         member::repair,
-    ),
+    )
+    .examples(&["etcdctl member repair 8e9e05c52164694d"]),
     Command::new("update", "<member_id>", "Changes the peer URLs of a member.", member::update)
+        .examples(&["etcdctl member update 8e9e05c52164694d --peer-urls https://10.0.0.9:2380"])
         .flags(&member::UPDATE_FLAGS),
 ];
 
@@ -377,11 +440,12 @@ static CONCURRENCY: [Command; 2] = [
     Command::new(
         "elect",
         "<election> [value]",
-        "Takes part in an election, or observes it.\n\n\
+        "Campaigns in a leader election, or observes it.\n\n\
          When this process leads the election, it prints its key and value. It resigns when it\n\
          receives SIGINT or SIGTERM. With --listen instead of [value], it prints every leader.",
         concurrency::elect,
     )
+    .examples(&["etcdctl elect scheduler node-a", "etcdctl elect scheduler --listen"])
     .flags(&concurrency::ELECT_FLAGS),
     Command::new(
         "lock",
@@ -394,19 +458,20 @@ static CONCURRENCY: [Command; 2] = [
          dash.",
         concurrency::lock,
     )
+    .examples(&["etcdctl lock report -- ./report.sh --daily"])
     .flags(&concurrency::LOCK_FLAGS),
 ];
 
 static AUTH: [Command; 4] = [
     Command::group(
         "auth",
-        "Enables and disables authentication.",
+        "Enables and disables authentication and RBAC.",
         &[("Commands:", &AUTHENTICATION)],
     )
     .short("aut"),
     Command::group(
         "cert",
-        "Issues, lists and revokes the certificates of users.",
+        "Issues, lists and revokes mTLS client certificates in a cluster from `etcdd init`.",
         &[("Commands:", &credentials::CERT)],
     ),
     Command::group("role", "Manages roles and their permissions.", &[("Commands:", &ROLE)]),
@@ -423,27 +488,33 @@ static AUTHENTICATION: [Command; 3] = [
         "",
         "Disables authentication.\n\nAll clients can then read and write all keys.",
         auth::disable,
-    ),
+    )
+    .examples(&["etcdctl auth disable --user root"]),
     Command::new(
         "enable",
         "",
         "Enables authentication.\n\n\
-         The user root must exist. If this user does not have the role root, the command creates\n\
+         The user root must exist. If this user does not have the root role, the command creates\n\
          the role and grants it.",
         auth::enable,
-    ),
+    )
+    .examples(&["etcdctl auth enable"]),
     Command::new(
         "status",
         "",
         "Shows whether authentication is enabled, and the revision of users and roles.",
         auth::status,
-    ),
+    )
+    .examples(&["etcdctl auth status"]),
 ];
 
 static ROLE: [Command; 6] = [
-    Command::new("add", "<role>", "Adds a role without permissions.", role::add),
-    Command::new("delete", "<role>", "Deletes a role.", role::delete),
-    Command::new("get", "<role>", "Shows the permissions of a role.", role::get),
+    Command::new("add", "<role>", "Adds a role without permissions.", role::add)
+        .examples(&["etcdctl role add app"]),
+    Command::new("delete", "<role>", "Deletes a role.", role::delete)
+        .examples(&["etcdctl role delete app"]),
+    Command::new("get", "<role>", "Shows the permissions of a role.", role::get)
+        .examples(&["etcdctl role get app"]),
     Command::new(
         "grant-permission",
         "<role> <read|write|readwrite> <key> [range_end]",
@@ -452,8 +523,9 @@ static ROLE: [Command; 6] = [
          [range_end]. It replaces a permission of the role for exactly the same keys.",
         role::grant_permission,
     )
+    .examples(&["etcdctl role grant-permission app readwrite /app/ --prefix"])
     .flags(&role::PERMISSION_FLAGS),
-    Command::new("list", "", "Lists the roles.", role::list),
+    Command::new("list", "", "Lists the roles.", role::list).examples(&["etcdctl role list"]),
     Command::new(
         "revoke-permission",
         "<role> <key> [range_end]",
@@ -461,6 +533,7 @@ static ROLE: [Command; 6] = [
          <key>, [range_end] and the flags must be those with which the permission was granted.",
         role::revoke_permission,
     )
+    .examples(&["etcdctl role revoke-permission app /app/ --prefix"])
     .flags(&role::PERMISSION_FLAGS),
 ];
 
@@ -473,11 +546,16 @@ static USER: [Command; 7] = [
          a terminal, it reads the password from there, twice.",
         user::add,
     )
+    .examples(&["etcdctl user add shop", "etcdctl user add shop --no-password"])
     .flags(&user::ADD_FLAGS),
-    Command::new("delete", "<user>", "Deletes a user.", user::delete),
-    Command::new("get", "<user>", "Shows the roles of a user.", user::get).flags(&user::GET_FLAGS),
-    Command::new("grant-role", "<user> <role>", "Grants a role to a user.", user::grant_role),
-    Command::new("list", "", "Lists the users.", user::list),
+    Command::new("delete", "<user>", "Deletes a user.", user::delete)
+        .examples(&["etcdctl user delete shop"]),
+    Command::new("get", "<user>", "Shows the roles of a user.", user::get)
+        .examples(&["etcdctl user get shop --detail"])
+        .flags(&user::GET_FLAGS),
+    Command::new("grant-role", "<user> <role>", "Grants a role to a user.", user::grant_role)
+        .examples(&["etcdctl user grant-role shop app"]),
+    Command::new("list", "", "Lists the users.", user::list).examples(&["etcdctl user list"]),
     Command::new(
         "passwd",
         "<user>",
@@ -486,37 +564,41 @@ static USER: [Command; 7] = [
          from there, twice.",
         user::passwd,
     )
+    .examples(&["etcdctl user passwd shop"])
     .flags(&user::PASSWD_FLAGS),
-    Command::new("revoke-role", "<user> <role>", "Revokes a role from a user.", user::revoke_role),
+    Command::new("revoke-role", "<user> <role>", "Revokes a role from a user.", user::revoke_role)
+        .examples(&["etcdctl user revoke-role shop app"]),
 ];
 
 static TENANTS: [Command; 2] = [
     Command::group(
         "limit",
-        "Limits the requests and the watchers of users.\n\n\
-         These commands need etcdd, and the role root if authentication is enabled.",
+        "Manages per-user rate limits and watcher limits.\n\n\
+         These commands need etcdd, and the root role if authentication is enabled.",
         &[("Commands:", &limits::LIMIT_COMMANDS)],
     ),
     Command::group(
         "quota",
-        "Limits the bytes and the keys below prefixes.\n\n\
+        "Manages prefix quotas, which limit bytes and keys.\n\n\
          A prefix at its quota refuses writes that make it grow, and still allows deletes. These\n\
-         commands need etcdd, and the role root if authentication is enabled.",
+         commands need etcdd, and the root role if authentication is enabled.",
         &[("Commands:", &limits::QUOTA_COMMANDS)],
     ),
 ];
 
 static OWN: [Command; 8] = [
-    Command::group("check", "Measures a cluster under a load of puts.", &[("Commands:", &CHECK)]),
-    complete::command(own::completion),
+    Command::group("check", "Benchmarks the cluster with puts.", &[("Commands:", &CHECK)]),
+    complete::command(own::completion)
+        .examples(&["etcdctl completion bash > /etc/bash_completion.d/etcdctl"]),
     Command::new(
         "console",
         "",
-        "Serves a console for the browser on this machine, and prints its URL.\n\n\
+        "Serves the web console on this machine, and prints its URL.\n\n\
          The console acts with the certificates and the user of the flags. Its URL contains a\n\
          secret. The command runs until it is interrupted.",
         if_console(console::console),
     )
+    .examples(&["etcdctl console", "etcdctl console --snapshot backup.db"])
     .alias("con")
     .flags(&console::FLAGS)
     .shared(&offline::FLAGS),
@@ -534,9 +616,12 @@ static OWN: [Command; 8] = [
          and prints the number of copied changes every 30 seconds.",
         if_mirror(mirror::make_mirror),
     )
+    .examples(&["etcdctl make-mirror --prefix /app/ 10.0.1.1:2379"])
     .flags(&mirror::FLAGS),
-    Command::new("options", "", "Lists the flags that all commands accept.", own::options),
-    Command::new("version", "", "Prints the versions of etcd, its API and etcdd.", own::version),
+    Command::new("options", "", "Lists the flags that all commands accept.", own::options)
+        .examples(&["etcdctl options"]),
+    Command::new("version", "", "Prints the versions of etcd, its API and etcdd.", own::version)
+        .examples(&["etcdctl version"]),
 ];
 
 static CHECK: [Command; 2] = [
@@ -548,6 +633,7 @@ static CHECK: [Command; 2] = [
          and its value. The keys are deleted afterwards.",
         if_checks(check::datascale),
     )
+    .examples(&["etcdctl check datascale --load m"])
     .flags(&check::DATASCALE_FLAGS),
     Command::new(
         "perf",
@@ -557,6 +643,7 @@ static CHECK: [Command; 2] = [
          afterwards.",
         if_checks(check::perf),
     )
+    .examples(&["etcdctl check perf --load m"])
     .flags(&check::PERF_FLAGS),
 ];
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use harness::{PATIENCE, eventually, output, succeed};
+use harness::{PATIENCE, docs, eventually, help, output, succeed};
 
 const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
 
@@ -48,4 +48,16 @@ fn no_member_listens() {
     assert_eq!(said, "Error: context deadline exceeded\n");
     assert_eq!(failed_get("--endpoints=", 2), "Error: etcdclient: no available endpoints\n");
     failed("--endpoints=unix://a", "dial unix a: no such file");
+}
+
+#[test]
+fn the_command_reference_is_current() {
+    docs::assert_generated("etcdctl.md", &docs::command_reference(ETCDCTL.as_ref(), "etcdctl"));
+}
+
+#[test]
+fn every_command_has_valid_examples() {
+    for command in help::leaves(ETCDCTL.as_ref()).iter().filter(|command| *command != "help") {
+        docs::assert_valid_examples(ETCDCTL.as_ref(), command);
+    }
 }

@@ -5,11 +5,11 @@ use std::process::ExitCode;
 use cmdline::command::{Command, CommandAction};
 use cmdline::failure::{Exit, Failure, write_out};
 use cmdline::flags::{Flag, FlagError, FlagType, Parsed};
-use cmdline::help::usage;
+use cmdline::help::{description, usage};
 use urls::Urls;
 
 pub(crate) const ENDPOINTS: Flag =
-    Flag::new("endpoints", FlagType::Strings, "comma separated etcd cluster endpoints")
+    Flag::new("endpoints", FlagType::Strings, "comma-separated client endpoints of the members")
         .default("127.0.0.1:2379");
 
 /// etcd's default address of a proxy and of a gateway.
@@ -41,9 +41,7 @@ fn run_in(group: &'static Command<Parsed>, arguments: &[String]) -> Result<(), F
     let command = named.unwrap_or(group);
     match (Parsed::new(command.flags).read(&words), &command.does) {
         (Ok(flags), CommandAction::Run(run)) => run(&flags),
-        (Ok(_) | Err(FlagError::Help), _) => {
-            write_out(format!("{}\n\n{}", command.about, usage(&path)).as_bytes())
-        }
+        (Ok(_) | Err(FlagError::Help), _) => write_out(description(&path).as_bytes()),
         (Err(error), _) => Err(Failure::flags(error, usage(&path))),
     }
 }

@@ -10,14 +10,11 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use urls::Urls;
 
-pub(crate) const SRV_NAME: Flag = Flag::new(
-    "discovery-srv-name",
-    FlagType::String,
-    "service name to query when using DNS discovery",
-);
+pub(crate) const SRV_NAME: Flag =
+    Flag::new("discovery-srv-name", FlagType::String, "suffix of the SRV service name");
 
 pub(crate) const INSECURE: Flag =
-    Flag::new("insecure-discovery", FlagType::Bool, "accept insecure SRV records");
+    Flag::new("insecure-discovery", FlagType::Bool, "accept SRV records without a TLS check");
 
 /// The records of `--discovery-srv`. Unless `--insecure-discovery` is set, these are only the
 /// members with a certificate for the domain from an authority in the file of `ca_flag`.

@@ -9,13 +9,13 @@ const COMMANDS: &[(&str, &str)] = &[
     #[cfg(feature = "grpc-proxy")]
     ("grpc-proxy start [flags]", "Start a gRPC proxy for a cluster."),
     #[cfg(feature = "init")]
-    ("init [flags]", "Found a cluster with TLS and authentication on this machine."),
+    ("init [flags]", "Bootstrap a cluster with mTLS and RBAC on this machine."),
     #[cfg(feature = "init")]
-    ("join TOKEN [flags]", "Add this machine to such a cluster."),
+    ("join TOKEN [flags]", "Add this machine to a cluster from `etcdd init`."),
     #[cfg(feature = "init")]
-    ("move --address=NEW [flags]", "Change the address of such a machine."),
+    ("move --address=NEW [flags]", "Change this machine's address after `init` or `join`."),
     #[cfg(feature = "init")]
-    ("verify [flags]", "Check the files and the certificates of such a machine."),
+    ("verify [flags]", "Check the files and certificates from `init` or `join`."),
 ];
 
 /// Runs `etcdd` with the arguments of this process. This is not a stable API.

@@ -11,28 +11,25 @@ use crate::command::{ENDPOINTS, LISTEN_ADDR, listen_url, refusal};
 use crate::discovery::{self, discover};
 
 pub(crate) static COMMAND: Command<Parsed> =
-    Command::group("gateway", "gateway related command", &[("Available Commands:", &START)]);
+    Command::group("gateway", "Runs the TCP gateway.", &[("Available Commands:", &START)]);
 
 static START: [Command<Parsed>; 1] =
-    [Command::new("start", "", "start the gateway", start).flags(&FLAGS)];
+    [Command::new("start", "", "Forwards TCP connections to the members of a cluster.", start)
+        .examples(&["etcdd gateway start --endpoints 10.0.0.1:2379,10.0.0.2:2379"])
+        .flags(&FLAGS)];
 
 static FLAGS: [Flag; 7] = [
-    Flag::new("discovery-srv", FlagType::String, "DNS domain used to bootstrap initial cluster"),
+    Flag::new("discovery-srv", FlagType::String, "domain whose DNS SRV records list the members"),
     discovery::SRV_NAME,
     ENDPOINTS,
     discovery::INSECURE,
     LISTEN_ADDR,
-    Flag::new(
-        "retry-delay",
-        FlagType::Duration,
-        "duration of delay before retrying failed endpoints",
-    )
-    .default("1m0s"),
+    Flag::new("retry-delay", FlagType::Duration, "how long to skip an endpoint that has failed")
+        .default("1m0s"),
     Flag::new(
         "trusted-ca-file",
         FlagType::String,
-        "path to the client server TLS CA file for verifying the discovered endpoints when \
-         discovery-srv is provided.",
+        "CA bundle that verifies the members from --discovery-srv",
     ),
 ];
 

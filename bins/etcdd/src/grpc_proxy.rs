@@ -19,10 +19,12 @@ use crate::command::{ENDPOINTS, listen_url, refusal};
 use crate::discovery::{discover, urls_of};
 
 pub(crate) static COMMAND: Command<Parsed> =
-    Command::group("grpc-proxy", "grpc-proxy related command", &[("Available Commands:", &START)]);
+    Command::group("grpc-proxy", "Runs the gRPC proxy.", &[("Available Commands:", &START)]);
 
 static START: [Command<Parsed>; 1] =
-    [Command::new("start", "", "start the grpc proxy", start).flags(&FLAGS)];
+    [Command::new("start", "", "Starts a gRPC proxy that merges watches and caches reads.", start)
+        .examples(&["etcdd grpc-proxy start --endpoints 10.0.0.1:2379 --namespace /team-a/"])
+        .flags(&FLAGS)];
 
 /// Flags that are accepted and change nothing, each with the reason.
 const IDLE: [(&str, &str); 2] = [

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use cmdline::command::{Command, CommandAction};
 use cmdline::failure::{Exit, Failure, write_out};
 use cmdline::flags::{FlagError, Parsed};
-use cmdline::help::usage;
+use cmdline::help::{description, usage};
 
 use self::site::Site;
 
@@ -27,11 +27,15 @@ static COMMANDS: [Command<Parsed>; 4] = [
     Command::new(
         "init",
         "[-- --flag=value...]",
-        "Founds a cluster with TLS and authentication, and starts its first member.\n\n\
+        "Bootstraps a cluster with mTLS and RBAC, and starts its first member.\n\n\
          Flags after `--` are those of a member. Machines that join get those that are not\n\
          specific to one machine. A repeated command only starts the member.",
         |flags| prepare_and_start(Site::new(flags), init::run),
     )
+    .examples(&[
+        "etcdd init --tls-san etcd.example.com -- --backup-target=/mnt/backups/etcdd",
+        "etcdd init --restore /mnt/backups/etcdd --identity-file etcdd-backups.key",
+    ])
     .flags(&init::FLAGS),
     Command::new(
         "join",
@@ -41,6 +45,7 @@ static COMMANDS: [Command<Parsed>; 4] = [
          needs no token, and only starts the member.",
         |flags| prepare_and_start(Site::new(flags), join::run),
     )
+    .examples(&["etcdd join --token-file token"])
     .flags(&join::FLAGS),
     Command::new(
         "move",
@@ -50,6 +55,7 @@ static COMMANDS: [Command<Parsed>; 4] = [
          systemd does not run it. After an interruption, repeat the command.",
         |flags| prepare_and_start(Site::existing(flags), relocate::run),
     )
+    .examples(&["etcdd move --address 10.0.0.9"])
     .flags(&relocate::FLAGS),
     Command::new(
         "verify",
@@ -57,6 +63,7 @@ static COMMANDS: [Command<Parsed>; 4] = [
         "Checks this machine's directories and certificates, as the user of its member.",
         |flags| verify::run(flags).map_err(|why| Failure::new(Exit::Error, why)),
     )
+    .examples(&["etcdd verify"])
     .flags(&[site::DIR]),
 ];
 
@@ -65,15 +72,15 @@ pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
     let (name, rest) = arguments.split_first()?;
     let command = COMMANDS.iter().find(|command| command.name == name)?;
     let words: Vec<Vec<u8>> = rest.iter().map(|word| word.as_bytes().to_vec()).collect();
-    let usage = usage(&vec![&PROGRAM, command]);
+    let path = vec![&PROGRAM, command];
     let outcome = match (Parsed::new(command.flags).read(&words), &command.does) {
         (Ok(flags), CommandAction::Run(run)) => run(&flags),
         (Err(why @ FlagError::Unknown(_)), _) => {
             let hint = format!("flags of the member follow `--`; see `etcdd {name} --help`");
             Err(Failure::new(Exit::Error, format!("{why}; {hint}")))
         }
-        (Err(why @ FlagError::Wrong(_)), _) => Err(Failure::flags(why, usage)),
-        _ => write_out(format!("{}\n\n{usage}", command.about).as_bytes()),
+        (Err(why @ FlagError::Wrong(_)), _) => Err(Failure::flags(why, usage(&path))),
+        _ => write_out(description(&path).as_bytes()),
     };
     Some(outcome.map_or_else(Failure::report, |()| ExitCode::SUCCESS))
 }

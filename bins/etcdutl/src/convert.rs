@@ -28,7 +28,7 @@ pub(crate) static FLAGS: [Flag; 6] = [
         FlagType::String,
         "new raft log: wal, rocksdb or sled; if empty, the source's",
     ),
-    Flag::new("to", FlagType::String, "program that is to use the new directory: etcdd or etcd")
+    Flag::new("to", FlagType::String, "server that will use the new directory: etcdd or etcd")
         .default("etcdd"),
     Flag::new(
         "wal-dir",

@@ -33,7 +33,7 @@ pub(crate) static RESTORE_FLAGS: [Flag; 15] = [
     Flag::new(
         "initial-cluster-token",
         FlagType::String,
-        "text from which the new ids are computed",
+        "name that makes the new cluster ID unique",
     )
     .default("etcd-cluster"),
     Flag::new(
@@ -42,7 +42,7 @@ pub(crate) static RESTORE_FLAGS: [Flag; 15] = [
         "no effect: the file is not mapped into memory",
     )
     .default("10737418240"),
-    Flag::new("journal", FlagType::String, "URL of a journal in which to create the cluster"),
+    Flag::new("journal", FlagType::String, "PostgreSQL URL at which to create the cluster"),
     Flag::new("journal-cluster", FlagType::String, "name of the new cluster in the journal"),
     Flag::new("journal-password-file", FlagType::String, "file with the journal's password"),
     Flag::new("mark-compacted", FlagType::Bool, "compact all revisions below the raised one"),

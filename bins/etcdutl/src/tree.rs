@@ -36,23 +36,31 @@ static DATA: [Command; 7] = [
          The member may run meanwhile.",
         upkeep::cleanup,
     )
+    .examples(&["etcdutl cleanup --data-dir /var/lib/etcd"])
     .flags(&upkeep::CLEANUP_FLAGS),
     Command::new(
         "convert",
         "",
-        "Copies a data directory to another storage engine or raft log, or for etcd.\n\n\
+        "Converts a data directory to another storage engine or Raft log, or to etcd.\n\n\
          The source is not changed. No member may use it during the conversion.\n\
          The disk needs free space for two copies.\n\n\
          With --to=etcd and no --output-dir, the source itself becomes a directory of etcd.\n\
-         The cluster must be open for etcd, and its other members may run.",
+         After `etcdctl migrate finish`, that needs `etcdctl migrate reopen` first.",
         convert::convert,
     )
+    .examples(&[
+        "etcdutl convert --to etcd --data-dir /var/lib/etcd",
+        "etcdutl convert --data-dir old.etcd --output-dir new.etcd --backend redb",
+    ])
     .flags(&convert::FLAGS),
     Command::new("defrag", "", "Returns unused space to the file system.", upkeep::defrag)
+        .examples(&["etcdutl defrag --data-dir /var/lib/etcdd"])
         .flags(&upkeep::DEFRAG_FLAGS),
     Command::new("hashkv", "<filename>", "Hashes the keys in a snapshot file.", snapshot::hash_kv)
+        .examples(&["etcdutl hashkv backup.db"])
         .flags(&snapshot::HASH_FLAGS),
     Command::new("migrate", "", "Changes the storage version of etcd's data.", upkeep::migrate)
+        .examples(&["etcdutl migrate --data-dir /var/lib/etcd --target-version 3.5"])
         .flags(&upkeep::MIGRATE_FLAGS),
     Command::group(
         "snapshot",
@@ -63,10 +71,10 @@ static DATA: [Command; 7] = [
         "unfence",
         "",
         "Lets a member start although its cluster was restored or forced elsewhere.\n\n\
-         Stop the members of the newer timeline first, or both will accept writes.\n\n\
-         Example: etcdutl unfence --data-dir default.etcd",
+         Stop the members of the newer timeline first, or both will accept writes.",
         upkeep::unfence,
     )
+    .examples(&["etcdutl unfence --data-dir /var/lib/etcdd"])
     .flags(&upkeep::DEFRAG_FLAGS),
 ];
 
@@ -74,22 +82,26 @@ static SNAPSHOT: [Command; 4] = [
     Command::new(
         "restore",
         "<filename>",
-        "Creates the data directory of a member of a new cluster.\n\n\
+        "Restores a snapshot into the data directory of a new cluster's member.\n\n\
          Restore all members from the same file, with the same --initial-cluster and token.\n\n\
          With --journal, it creates the cluster in that journal instead, once for all members.\n\
          The directory in TMPDIR, or /tmp, then needs free space for two copies of the data.",
         snapshot::restore,
     )
+    .examples(&[
+        "etcdutl snapshot restore backup.db --data-dir /var/lib/etcdd",
+        "etcdutl snapshot restore backup.db --bump-revision 1000000000 --mark-compacted",
+    ])
     .flags(&snapshot::RESTORE_FLAGS),
     Command::new(
         "salvage",
         "<filename>",
         "Writes a snapshot file from what is intact in a damaged data directory.\n\n\
          It uses the engine and the valid part of the raft log, and reports what may be missing.\n\
-         The directory is not changed. The file's disk needs free space for two copies.\n\n\
-         Example: etcdutl snapshot salvage --data-dir default.etcd salvaged.db",
+         The directory is not changed. The file's disk needs free space for two copies.",
         snapshot::salvage,
     )
+    .examples(&["etcdutl snapshot salvage --data-dir /var/lib/etcdd salvaged.db"])
     .flags(&snapshot::SAVE_FLAGS),
     Command::new(
         "save",
@@ -98,15 +110,25 @@ static SNAPSHOT: [Command; 4] = [
          The directory is not changed. The file's disk needs free space for two copies.",
         snapshot::save,
     )
+    .examples(&["etcdutl snapshot save --data-dir /var/lib/etcdd backup.db"])
     .flags(&snapshot::SAVE_FLAGS),
-    Command::new("status", "<filename>", "Checks a file and describes it.", snapshot::status),
+    Command::new(
+        "status",
+        "<filename>",
+        "Verifies a snapshot, and prints its revision and size.",
+        snapshot::status,
+    )
+    .examples(&["etcdutl snapshot status backup.db -w table"]),
 ];
 
 static OWN: [Command; 4] = [
-    complete::command(completion),
+    complete::command(completion)
+        .examples(&["etcdutl completion bash > /etc/bash_completion.d/etcdutl"]),
     Command::help(),
-    Command::new("options", "", "Lists the flags that all commands accept.", options),
-    Command::new("version", "", "Prints the versions of etcd, its API and etcdd.", version),
+    Command::new("options", "", "Lists the flags that all commands accept.", options)
+        .examples(&["etcdutl options"]),
+    Command::new("version", "", "Prints the versions of etcd, its API and etcdd.", version)
+        .examples(&["etcdutl version"]),
 ];
 
 pub(crate) fn completion(call: &Parsed) -> Result<(), Failure> {

@@ -30,8 +30,10 @@ pub(crate) fn manual_page(programs: &Programs, program: &str) -> Result<String, 
     );
     page += &verbatim(&programs.output(program, "--help")?);
     page += ".SH COMMANDS\n";
-    let mut open = match program {
-        "etcdd" => vec!["grpc-proxy start".to_owned(), "gateway start".to_owned()],
+    let mut open: Vec<String> = match program {
+        "etcdd" => ["grpc-proxy start", "gateway start", "verify", "move", "join", "init"]
+            .map(str::to_owned)
+            .into(),
         _ => help::subcommands(&programs.output(program, "--help")?, "").rev().collect(),
     };
     while let Some(command) = open.pop() {

@@ -21,31 +21,44 @@ pub(crate) static COMMANDS: [Command; 3] = [
     Command::new(
         "events",
         "",
-        "Lists elections, changes of members, repairs, alarms and backups.",
+        "Lists elections, membership changes, repairs, alarms and backups.",
         events,
-    ),
-    Command::new("set", "", "Sets the wanted number of voters, or the wanted members.", set).flags(
-        &[
-            Flag::new(
-                "members",
-                FlagType::Strings,
-                "names of the only wanted members; empty allows all",
-            ),
-            Flag::new("voters", FlagType::Int, "number of voters; further members are replicas"),
-            Flag::new("wait", FlagType::Duration, "wait this long until surplus members have left"),
-        ],
-    ),
-    Command::new("status", "", "Shows the members, and what the autopilot waits for.", status),
+    )
+    .examples(&["etcdctl autopilot events"]),
+    Command::new(
+        "set",
+        "",
+        "Sets the target number of voters, or restricts the members by name.",
+        set,
+    )
+    .examples(&["etcdctl autopilot set --voters 5"])
+    .flags(&[
+        Flag::new(
+            "members",
+            FlagType::Strings,
+            "remove all members except these; empty allows all",
+        ),
+        Flag::new("voters", FlagType::Int, "number of voters; the rest are read replicas"),
+        Flag::new("wait", FlagType::Duration, "wait this long until surplus members have left"),
+    ]),
+    Command::new(
+        "status",
+        "",
+        "Shows each member's role and state, and the autopilot's next step.",
+        status,
+    )
+    .examples(&["etcdctl autopilot status"]),
 ];
 
 pub(crate) const DRAIN: Command = Command::new(
     "drain",
     "<member_id | name>",
-    "Moves the leadership and the clients away from a member, until it starts again.\n\n\
+    "Prepares a member for a restart by moving the leadership and clients away.\n\n\
      It fails if stopping that member would cost the quorum.",
     drain,
 )
-.flags(&[Flag::new("undo", FlagType::Bool, "let the member serve again")]);
+.examples(&["etcdctl member drain m3"])
+.flags(&[Flag::new("undo", FlagType::Bool, "end the drain without a restart")]);
 
 /// The pause between two looks at the members. The leader takes a step about once a second.
 const POLL: Duration = Duration::from_millis(500);

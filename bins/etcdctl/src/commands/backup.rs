@@ -36,7 +36,7 @@ pub(crate) static S3_FLAGS: [Flag; 4] = [
 ];
 
 pub(crate) static SAVE_FLAGS: [Flag; 6] = [
-    Flag::new("encrypt-to", FlagType::Strings, "age recipients, separated by commas"),
+    Flag::new("encrypt-to", FlagType::Strings, "comma-separated age public keys"),
     Flag::new("full", FlagType::Bool, "save a full snapshot even if the changes would suffice"),
     Flag::new("full-every", FlagType::Period, "save a full snapshot if the last one is this old")
         .default("24h"),
@@ -51,7 +51,7 @@ pub(crate) static RESTORE_FLAGS: [Flag; 6] = [
         .default("60"),
     NUMBER,
     REVISION,
-    Flag::new("skip-hash-check", FlagType::Bool, "accept a state that lacks the recorded HashKV"),
+    Flag::new("skip-hash-check", FlagType::Bool, "accept data that does not match the saved hash"),
     TIME,
 ];
 pub(crate) static VERIFY_FLAGS: [Flag; 4] = [IDENTITY, NUMBER, REVISION, TIME];

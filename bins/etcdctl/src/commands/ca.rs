@@ -19,14 +19,17 @@ pub(crate) static COMMANDS: [Command; 6] = [
     Command::new("abort", "", "Drops the new CAs. This is possible until reissue.", |call| {
         rotate(call, Step::Abort)
     })
+    .examples(&["etcdctl ca abort"])
     .flags(&[FORCE]),
-    Command::new("bundle", "", "Prints the CAs that clients must trust.", bundle),
+    Command::new("bundle", "", "Prints the CAs that clients must trust.", bundle)
+        .examples(&["etcdctl ca bundle > ca.crt"]),
     Command::new(
         "finish",
         "",
         "Step 3: drops the old CAs, so that their keys grant nothing.",
         |call| rotate(call, Step::Finish),
     )
+    .examples(&["etcdctl ca finish"])
     .flags(&[FORCE]),
     Command::new(
         "reissue",
@@ -34,10 +37,15 @@ pub(crate) static COMMANDS: [Command; 6] = [
         "Step 2: gives the members certificates from the new CAs.",
         |call| rotate(call, Step::Reissue),
     )
+    .examples(&["etcdctl ca reissue"])
     .flags(&[FORCE]),
     Command::new("start", "", "Step 1: trusts a new client CA and a new peer CA.", |call| {
         rotate(call, Step::Start)
     })
+    .examples(&[
+        "etcdctl ca start",
+        "etcdctl ca start --authority-cert chain.crt --authority-key new.key",
+    ])
     .flags(&[
         Flag::new(
             "authority-cert",
@@ -52,7 +60,8 @@ pub(crate) static COMMANDS: [Command; 6] = [
         "",
         "Lists what still depends on the old CAs, and the next step.",
         |call| print(call, &fetch(call)?),
-    ),
+    )
+    .examples(&["etcdctl ca status"]),
 ];
 
 const FORCE: Flag =

@@ -13,7 +13,8 @@ use crate::failure::Failure;
 type Command = crate::command::Command<Call>;
 
 pub(crate) static COMMANDS: [Command; 3] = [
-    Command::new("get", "[name...]", "Shows the value that each member uses.", get),
+    Command::new("get", "[name...]", "Shows the value that each member uses.", get)
+        .examples(&["etcdctl config get quota-backend-bytes"]),
     Command::new(
         "set",
         "<name>=<value>...",
@@ -22,8 +23,10 @@ pub(crate) static COMMANDS: [Command; 3] = [
          auto-compaction-retention, tls-san, backup-target, backup-interval, backup-keep-for and\n\
          backup-encrypt-to. A list is replaced as a whole.",
         set,
-    ),
-    Command::new("unset", "<name>...", "Lets each member use its own flag again.", unset),
+    )
+    .examples(&["etcdctl config set auto-compaction-retention=6h"]),
+    Command::new("unset", "<name>...", "Lets each member use its own flag again.", unset)
+        .examples(&["etcdctl config unset quota-backend-bytes"]),
 ];
 
 fn get(call: &Call) -> Result<(), Failure> {

@@ -27,14 +27,17 @@ pub(crate) static TOKEN: [Command; 3] = [
         "Prints a token with which any number of machines can join.",
         create_token,
     )
+    .examples(&["etcdctl token create --life 1h"])
     .flags(&[LIFE.default("24h")]),
-    Command::new("list", "", "Lists the IDs of the valid tokens.", list_tokens),
+    Command::new("list", "", "Lists the IDs of the valid tokens.", list_tokens)
+        .examples(&["etcdctl token list"]),
     Command::new(
         "revoke",
         "<id | token>",
-        "Ends a token. Machines that have joined stay.",
+        "Revokes a join token. Machines that have joined stay.",
         revoke_token,
-    ),
+    )
+    .examples(&["etcdctl token revoke b86af2e28821"]),
 ];
 
 pub(crate) static CERT: [Command; 3] = [
@@ -44,20 +47,21 @@ pub(crate) static CERT: [Command; 3] = [
         "Writes a certificate and its key, and adds the user if it is missing.",
         issue,
     )
+    .examples(&[
+        "etcdctl cert issue shop --prefix /shop/ --dir /etc/shop/tls",
+        "etcdctl cert issue shop --renew --dir /etc/shop/tls",
+    ])
     .flags(&[
         Flag::new("dir", FlagType::String, "directory for the files").default("."),
-        Flag::new(
-            "kubeadm",
-            FlagType::Bool,
-            "use kubeadm's names of files, and grant the role root",
-        ),
+        Flag::new("kubeadm", FlagType::Bool, "use kubeadm's file names, and grant the root role"),
         LIFE.default("365d"),
         Flag::new("no-common-name", FlagType::Bool, "log in as no user, as grpc-proxy needs"),
         Flag::new("prefix", FlagType::Strings, "let the user read and write below these prefixes"),
-        Flag::new("renew", FlagType::Bool, "renew the files in place if that is due; for a timer"),
+        Flag::new("renew", FlagType::Bool, "renew in place after half of the lifetime"),
         Flag::new("role", FlagType::Strings, "grant these existing roles to the user"),
     ]),
     Command::new("list", "", "Lists the certificates that have not expired.", list_certificates)
+        .examples(&["etcdctl cert list --all"])
         .flags(&[Flag::new(
             "all",
             FlagType::Bool,
@@ -66,12 +70,13 @@ pub(crate) static CERT: [Command; 3] = [
     Command::new(
         "revoke",
         "<serial | user>",
-        "Ends a certificate, or all of a user, also on open connections.",
+        "Revokes one certificate or all of a user's, and closes their connections.",
         revoke_certificate,
-    ),
+    )
+    .examples(&["etcdctl cert revoke shop"]),
 ];
 
-const LIFE: Flag = Flag::new("life", FlagType::Period, "how long it is valid");
+const LIFE: Flag = Flag::new("life", FlagType::Period, "lifetime");
 
 fn create_token(call: &Call) -> Result<(), Failure> {
     call.exactly::<0>("token create accepts no arguments")?;

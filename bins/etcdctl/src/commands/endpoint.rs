@@ -115,7 +115,7 @@ pub(crate) fn health(call: &Call) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A member is healthy if it answers a linearizable read and no alarm is active. A read that is
+/// A member is healthy if it serves a linearizable read and no alarm is active. A read that is
 /// rejected for lack of permission counts as answered.
 async fn examine(client: &Client) -> Result<(), String> {
     match client.get(Get::new(HEALTH_KEY)).await.inspect_err(log_cause) {

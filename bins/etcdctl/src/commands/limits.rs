@@ -15,8 +15,10 @@ use crate::print::Format;
 type Command = crate::command::Command<Call>;
 
 pub(crate) static QUOTA_COMMANDS: [Command; 3] = [
-    Command::new("delete", "<prefix>", "Deletes a quota. The keys stay.", delete_quota),
-    Command::new("list", "", "Lists the quotas with their exact usage.", list_quotas),
+    Command::new("delete", "<prefix>", "Deletes a quota. The keys stay.", delete_quota)
+        .examples(&["etcdctl quota delete /team-a/"]),
+    Command::new("list", "", "Lists the quotas with their exact usage.", list_quotas)
+        .examples(&["etcdctl quota list -w table"]),
     Command::new(
         "set",
         "<prefix>",
@@ -25,31 +27,40 @@ pub(crate) static QUOTA_COMMANDS: [Command; 3] = [
          no limit. The bytes are those of the present keys and their values, without history.",
         set_quota,
     )
+    .examples(&["etcdctl quota set /team-a/ --bytes 10MiB --keys 5000"])
     .flags(&QUOTA_FLAGS),
 ];
 
 pub(crate) static LIMIT_COMMANDS: [Command; 3] = [
-    Command::new("delete", "<user>", "Deletes the limits of a user.", delete_limit),
-    Command::new("list", "", "Lists the limits of users.", list_limits),
+    Command::new(
+        "delete",
+        "<user>",
+        "Deletes a user's rate limit and watcher limit.",
+        delete_limit,
+    )
+    .examples(&["etcdctl limit delete shop"]),
+    Command::new("list", "", "Lists the per-user limits.", list_limits)
+        .examples(&["etcdctl limit list -w table"]),
     Command::new(
         "set",
         "<user>",
-        "Sets the limits of a user.\n\n\
+        "Sets a user's rate limit and watcher limit.\n\n\
          It replaces earlier limits of this user: without --requests-per-second or --watchers,\n\
          that value has no limit. Each member counts the requests and watchers that it serves.",
         set_limit,
     )
+    .examples(&["etcdctl limit set shop --requests-per-second 100 --watchers 50"])
     .flags(&LIMIT_FLAGS),
 ];
 
 static QUOTA_FLAGS: [Flag; 2] = [
-    Flag::new("bytes", FlagType::String, "most bytes of keys and values, such as 10MiB or 2GB"),
-    Flag::new("keys", FlagType::Int, "most keys"),
+    Flag::new("bytes", FlagType::String, "maximum bytes of keys and values, such as 10MiB or 2GB"),
+    Flag::new("keys", FlagType::Int, "maximum number of keys"),
 ];
 
 static LIMIT_FLAGS: [Flag; 2] = [
-    Flag::new("requests-per-second", FlagType::Int, "most requests in a second, on each member"),
-    Flag::new("watchers", FlagType::Int, "most watchers, on each member"),
+    Flag::new("requests-per-second", FlagType::Int, "rate limit on each member"),
+    Flag::new("watchers", FlagType::Int, "maximum watchers on each member"),
 ];
 
 fn set_quota(call: &Call) -> Result<(), Failure> {

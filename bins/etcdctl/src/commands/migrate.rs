@@ -22,32 +22,36 @@ pub(crate) static COMMANDS: [Command; 4] = [
     Command::new(
         "check",
         "",
-        "Examines a cluster of etcd, and says what to mend before the move.\n\n\
+        "Checks whether an etcd cluster is ready to migrate, and says what to fix.\n\n\
          It changes nothing, and loads a snapshot in $TMPDIR. A problem gives the exit code 1.",
         if_migrate(check),
     )
+    .examples(&["etcdctl migrate check --data-dir /var/lib/etcd"])
     .flags(&CHECK_FLAGS),
     Command::new(
         "finish",
         "",
-        "Closes the cluster for etcd, and enables all features of etcdd.\n\n\
+        "Finishes the migration: enables all etcdd features, and keeps etcd from joining.\n\n\
          All members must run etcdd and have the same keys, leases, users and roles.",
         if_migrate(finish),
-    ),
+    )
+    .examples(&["etcdctl migrate finish"]),
     Command::new(
         "reopen",
         "",
-        "Opens a closed cluster for etcd, or lists what prevents that.",
+        "Lets etcd join again for a rollback, or lists what prevents that.",
         if_migrate(reopen),
     )
+    .examples(&["etcdctl migrate reopen --etcd-version 3.6"])
     .flags(&REOPEN_FLAGS),
     Command::new(
         "status",
         "",
-        "Shows the program and the hash of each member, and the next step.\n\n\
+        "Shows which members run etcd or etcdd, their hashes, and the next step.\n\n\
          The exit code is 0 only if all members serve and have the same state.",
         if_migrate(status),
-    ),
+    )
+    .examples(&["etcdctl migrate status"]),
 ];
 
 static CHECK_FLAGS: [Flag; 1] = [Flag::new(

@@ -28,7 +28,7 @@ pub(crate) static FLAGS: [Flag; 11] = [
     Flag::new("dest-password", FlagType::String, "password of --dest-user"),
     Flag::new("dest-prefix", FlagType::String, "prefix that replaces --prefix at the destination"),
     Flag::new("dest-user", FlagType::String, "like --user, for the destination"),
-    Flag::new("max-txn-ops", FlagType::Int, "most changes in one transaction; 0 means no limit")
+    Flag::new("max-txn-ops", FlagType::Int, "maximum changes per transaction; 0 means no limit")
         .default("128"),
     Flag::new("no-dest-prefix", FlagType::Bool, "remove --prefix from the keys at the destination"),
     Flag::new("prefix", FlagType::String, "copy only the keys with this prefix"),

@@ -22,21 +22,26 @@ use crate::flags::{Flag, FlagType};
 type Command = crate::command::Command<Call>;
 
 pub(crate) static COMMANDS: [Command; 2] = [
-    Command::new("pause", "", "Sets the wanted members, and pauses updates.", pause).flags(&FLAGS),
+    Command::new("pause", "", "Sets the target members, and pauses updates.", pause)
+        .examples(&[
+            "etcdctl kubernetes pause --statefulset etcd --run 7 --members etcd-0 --voters 1",
+        ])
+        .flags(&FLAGS),
     Command::new(
         "resume",
         "",
         "Updates the broken pods, and then the others one at a time.",
         resume,
     )
+    .examples(&["etcdctl kubernetes resume --statefulset etcd --run 7 --wait 5m"])
     .flags(&FLAGS),
 ];
 
 const FLAGS: [Flag; 5] = [
-    Flag::new("members", FlagType::Strings, "names of the wanted pods"),
+    Flag::new("members", FlagType::Strings, "names of the pods to keep"),
     Flag::new("run", FlagType::String, "ID that the two hooks of one upgrade share"),
     Flag::new("statefulset", FlagType::String, "name of the StatefulSet in this pod's namespace"),
-    Flag::new("voters", FlagType::Int, "wanted number of voters"),
+    Flag::new("voters", FlagType::Int, "target number of voters"),
     Flag::new("wait", FlagType::Duration, "how long to wait for the members"),
 ];
 

@@ -16,15 +16,17 @@ pub(crate) static COMMANDS: [Command; 2] = [
         "finish",
         "",
         "Enables the features of the release that all members run.\n\n\
-         Earlier releases refuse the data afterwards. Until then, each member can go back.",
+         Earlier releases refuse the data afterwards. Until then, you can roll back.",
         finish,
-    ),
+    )
+    .examples(&["etcdctl upgrade finish"]),
     Command::new(
         "status",
         "",
         "Shows the release of each member, and what waits for `upgrade finish`.",
         status,
-    ),
+    )
+    .examples(&["etcdctl upgrade status"]),
 ];
 
 fn status(call: &Call) -> Result<(), Failure> {

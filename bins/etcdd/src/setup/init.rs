@@ -44,7 +44,7 @@ pub(super) static FLAGS: [Flag; 17] = [
         "directory or s3://bucket/prefix to restore from; by default, its newest backup",
     ),
     Flag::new("rev", FlagType::Int, "restore exactly this revision"),
-    Flag::new("skip-hash-check", FlagType::Bool, "accept a state that lacks the recorded HashKV"),
+    Flag::new("skip-hash-check", FlagType::Bool, "accept data that does not match the saved hash"),
     site::START,
     Flag::new("time", FlagType::String, "restore the last backup up to this RFC 3339 time"),
     site::TLS_SAN,
@@ -53,7 +53,7 @@ pub(super) static FLAGS: [Flag; 17] = [
         FlagType::String,
         "write the token to this file instead of printing it",
     ),
-    Flag::new("voters", FlagType::Int, "wanted number of voters").default("3"),
+    Flag::new("voters", FlagType::Int, "target number of voters").default("3"),
 ];
 
 /// This file names the target from which the machine was restored.

@@ -14,7 +14,7 @@ use urls::Url;
 pub(super) const ADDRESS: Flag = Flag::new(
     "address",
     FlagType::String,
-    "IP address or name under which others reach this machine; found if empty",
+    "IP address or name to advertise; if empty, it is detected",
 );
 pub(super) const DATA_DIR: Flag = Flag::new(
     "data-dir",
@@ -39,7 +39,7 @@ pub(super) const START: Flag = Flag::new(
 pub(super) const TLS_SAN: Flag = Flag::new(
     "tls-san",
     FlagType::Strings,
-    "extra names or addresses for the server certificate, such as a load balancer's",
+    "extra SANs for the server certificate, such as a load balancer's",
 );
 pub(super) const TIMEOUT: Flag =
     Flag::new("timeout", FlagType::Duration, "how long to wait for the cluster").default("30s");

@@ -94,3 +94,10 @@ fn health_and_metrics_are_served() {
 fn grant(etcdctl: &Etcdctl, ttl: &str) -> String {
     format!("{:x}", etcdctl.json(&["lease", "grant", ttl])["ID"].as_i64().expect("an ID"))
 }
+
+#[test]
+fn every_command_has_valid_examples() {
+    for command in ["init", "join", "move", "verify", "gateway start", "grpc-proxy start"] {
+        harness::docs::assert_valid_examples(env!("CARGO_BIN_EXE_etcdd").as_ref(), command);
+    }
+}

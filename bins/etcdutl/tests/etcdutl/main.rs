@@ -4,6 +4,7 @@
 
 use std::process::{Command, Output};
 
+use harness::{docs, help};
 use tempfile::TempDir;
 
 const ETCDUTL: &str = env!("CARGO_BIN_EXE_etcdutl");
@@ -104,4 +105,16 @@ fn commands_and_flags_are_completed_in_a_shell() {
     assert_eq!(complete("convert --data-dir x --raft"), "--raft-log\n");
     let (code, _, err) = ours(&["completion", "tcsh"]);
     assert!(code == Some(128) && err.contains("bash, fish, powershell or zsh"), "{err}");
+}
+
+#[test]
+fn the_command_reference_is_current() {
+    docs::assert_generated("etcdutl.md", &docs::command_reference(ETCDUTL.as_ref(), "etcdutl"));
+}
+
+#[test]
+fn every_command_has_valid_examples() {
+    for command in help::leaves(ETCDUTL.as_ref()).iter().filter(|command| *command != "help") {
+        docs::assert_valid_examples(ETCDUTL.as_ref(), command);
+    }
 }

@@ -23,6 +23,8 @@ pub struct Command<C: 'static> {
     /// The first line says what the command does. Lists of commands show only this line. Details
     /// may follow after a blank line.
     pub about: &'static str,
+    /// Complete command lines for the help.
+    pub examples: &'static [&'static str],
     /// The flags of this command alone.
     pub flags: &'static [Flag],
     /// The flags of this command and of all its subcommands.
@@ -60,6 +62,7 @@ impl<C> Command<C> {
             name,
             arguments,
             about,
+            examples: &[],
             flags: &[],
             shared: &[],
             short: "",
@@ -72,7 +75,17 @@ impl<C> Command<C> {
     #[must_use]
     pub const fn group(name: &'static str, about: &'static str, children: Groups<C>) -> Self {
         let does = CommandAction::Group(children);
-        Self { name, arguments: "", about, flags: &[], shared: &[], short: "", alias: None, does }
+        Self {
+            name,
+            arguments: "",
+            about,
+            examples: &[],
+            flags: &[],
+            shared: &[],
+            short: "",
+            alias: None,
+            does,
+        }
     }
 
     /// The command that prints the help of other commands.
@@ -84,6 +97,7 @@ impl<C> Command<C> {
             name: "help",
             arguments: "[command]",
             about,
+            examples: &[],
             flags: &[],
             shared: &[],
             short: "",
@@ -103,6 +117,13 @@ impl<C> Command<C> {
     #[must_use]
     pub const fn alias(mut self, alias: &'static str) -> Self {
         self.alias = Some(alias);
+        self
+    }
+
+    /// Sets the examples in the help.
+    #[must_use]
+    pub const fn examples(mut self, examples: &'static [&'static str]) -> Self {
+        self.examples = examples;
         self
     }
 

@@ -35,17 +35,31 @@ pub fn title<C>(path: &Path<C>) -> String {
     names.join(" ")
 }
 
-/// The help of a command: its description and its usage.
+/// The [`description`] of a command, and a pointer to the global flags.
 ///
 /// # Panics
 ///
 /// When the path is empty.
 #[must_use]
 pub fn help<C>(path: &Path<C>) -> String {
-    let command = path.last().expect("a path has at least the root command");
     let root = path[0].name;
-    let footer = format!("Run '{root} options' to list the flags that all commands accept.\n");
-    format!("{}\n\n{}{footer}", command.about, usage(path))
+    description(path)
+        + &format!("Run '{root} options' to list the flags that all commands accept.\n")
+}
+
+/// What a command does, its usage and its examples.
+///
+/// # Panics
+///
+/// When the path is empty.
+#[must_use]
+pub fn description<C>(path: &Path<C>) -> String {
+    let command = path.last().expect("a path has at least the root command");
+    let mut text = format!("{}\n\n{}", command.about, usage(path));
+    if !command.examples.is_empty() {
+        text += &format!("Examples:\n  {}\n\n", command.examples.join("\n  "));
+    }
+    text
 }
 
 /// The usage of a command: its arguments, subcommands and flags.

@@ -317,7 +317,7 @@ impl Settings {
         }
         // If several variables are wrong, etcd names the last one.
         let mut wrong = None;
-        for flag in &FLAGS {
+        for &flag in &*FLAGS {
             let name = variable(flag.name);
             let Some(value) = variables.remove(&name).filter(|value| !value.is_empty()) else {
                 continue;
@@ -417,8 +417,11 @@ impl Settings {
     fn remark_idle(&mut self) {
         let is_idle =
             |flag: &&Flag| flag.support == Support::WithoutEffect && self.is_given(flag.name);
-        let flags =
-            FLAGS.iter().filter(is_idle).map(|flag| (self.as_given(flag.name), flag.meaning));
+        let flags = FLAGS
+            .iter()
+            .copied()
+            .filter(is_idle)
+            .map(|flag| (self.as_given(flag.name), flag.meaning));
         let gates = self.gates().without_effect();
         let gates = gates.map(|(gate, why)| (self.gate_as_given(&gate), why));
         let idle: Vec<_> = flags.chain(gates).collect();

@@ -1,16 +1,22 @@
 //! The help, and the manual's reference of flags. Both are made from the table.
 
-use crate::table::{FLAGS, Flag, Group, Support};
+use crate::table::{Flag, Support, TOPICS};
 
 /// The text above the tables of the reference.
-const INTRODUCTION: &str = "# Flags
+const INTRODUCTION: &str = "# etcdd flags
 
-This page lists the flags of `etcdd`. It is generated from their table, like `etcdd --help`.
+This page is generated from `etcdd --help`. You can also set each flag by
+[an environment variable or a file](../operations/configuration.md).
+For the flags of older etcd versions, see [Compatibility](compatibility.md#flags).
+";
 
-Each flag has an environment variable: `--data-dir` is `ETCD_DATA_DIR`. With `--config-file`,
-no other flag and no variable counts.
-[Compatibility](compatibility.md) explains the flags of earlier versions of etcd, and those
-without effect.
+/// The text between the usage and the flags.
+const EXAMPLES: &str = "
+Examples:
+  etcdd --name one --data-dir /var/lib/etcdd --auto-compaction-retention 1h
+  etcdd --config-file /etc/etcdd/etcdd.yaml
+
+Each flag is listed with its default, and has an environment variable: --data-dir is ETCD_DATA_DIR.
 ";
 
 /// The usage of a program with these further commands, each with its arguments and its purpose. It
@@ -31,14 +37,14 @@ pub fn usage(commands: &[(&str, &str)]) -> String {
 pub fn help(commands: &[(&str, &str)]) -> String {
     let entry =
         |flag: &Flag| format!("  --{} '{}'\n    {}\n", flag.name, flag.default, meaning(flag));
-    usage(commands) + &groups(|title| format!("\n{title}:\n"), entry)
+    usage(commands) + EXAMPLES + &groups(|title| format!("\n{title}:\n"), entry)
 }
 
-/// The page `docs/flags.md`.
+/// The page `docs/reference/flags.md`.
 #[must_use]
 pub fn reference() -> String {
     let heading =
-        |title: &str| format!("\n## {title}\n\n| flag | default | meaning |\n|---|---|---|\n");
+        |title: &str| format!("\n## {title}\n\n| Flag | Default | Meaning |\n|---|---|---|\n");
     let row = |flag: &Flag| {
         let default =
             if flag.default.is_empty() { String::new() } else { format!("`{}`", flag.default) };
@@ -49,11 +55,10 @@ pub fn reference() -> String {
 }
 
 fn groups(heading: impl Fn(&str) -> String, entry: impl Fn(&Flag) -> String) -> String {
-    let group = |group: Group| {
-        let flags = FLAGS.iter().filter(|flag| flag.group == group);
-        heading(group.title()) + &flags.map(&entry).collect::<String>()
+    let topic = |(title, flags): &(&str, &[Flag])| {
+        heading(title) + &flags.iter().map(&entry).collect::<String>()
     };
-    Group::ALL.map(group).concat()
+    TOPICS.iter().map(topic).collect()
 }
 
 fn meaning(flag: &Flag) -> String {
@@ -65,15 +70,8 @@ fn meaning(flag: &Flag) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::{env, fs};
-
     #[test]
-    fn the_manual_has_the_reference() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/flags.md");
-        if env::var_os("ETCDD_WRITE_DOCS").is_some() {
-            fs::write(path, super::reference()).unwrap();
-        }
-        let is_current = fs::read_to_string(path).unwrap() == super::reference();
-        assert!(is_current, "run: ETCDD_WRITE_DOCS=1 cargo test --package etcdd-config reference");
+    fn the_flag_reference_is_current() {
+        harness::docs::assert_generated("flags.md", &super::reference());
     }
 }

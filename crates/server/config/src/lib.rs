@@ -10,7 +10,7 @@
 //!
 //! # Invariants
 //!
-//! - Every flag is a row of one table. The help and `docs/flags.md` are made from it.
+//! - Every flag is a row of one table. The help and `docs/reference/flags.md` are made from it.
 //! - Settings are checked in etcd's order, and refused in etcd's words.
 //!
 //! # What it does not know

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use metrics::{Buckets, Counter, Gauge, Histogram, PerThread};
 
-/// The CPU time of a put with one member and 1,000 clients, from `docs/performance.md`.
+/// The CPU time of a put with one member and 1,000 clients, from `benches/README.md`.
 const PUT: Duration = Duration::from_micros(55);
 
 /// The puts of each thread in one measurement.

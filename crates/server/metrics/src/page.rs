@@ -149,4 +149,20 @@ etcd_server_range_duration_seconds_count{success="true"} 1
 "#;
         assert_eq!(format!("\n{}", page.finish()), expected);
     }
+
+    #[test]
+    fn the_metric_reference_is_current() {
+        let mut text = "# Metrics\n\n\
+            etcdd exports [etcd's metrics](compatibility.md#metrics), and these of its own.\n\
+            Some appear only while their feature is in use.\n\
+            [Monitoring](../operations/monitoring.md) shows how to scrape them.\n\n\
+            This page is generated from `crates/server/metrics/src/families.txt`.\n\n\
+            | Metric | Type | Meaning |\n|---|---|---|\n"
+            .to_owned();
+        for line in FAMILIES.lines().filter(|line| line.starts_with("etcdd_")) {
+            let fields: Vec<&str> = line.splitn(3, ' ').collect();
+            text += &format!("| `{}` | {} | {} |\n", fields[0], fields[1], fields[2]);
+        }
+        harness::docs::assert_generated("metrics.md", &text);
+    }
 }

@@ -9,6 +9,7 @@
 //! This crate depends on no other crate of the workspace, so that every crate can use it in its
 //! tests. The crate `integration` builds clusters and gRPC clients on it.
 
+pub mod docs;
 pub mod help;
 mod member;
 pub mod postgres;

@@ -291,11 +291,10 @@ fn the_help_lists_only_the_commands_of_the_program() {
 }
 
 #[test]
-fn the_table_is_sorted_and_has_valid_defaults() {
+fn flags_are_unique_and_have_valid_defaults() {
     let names: Vec<&str> = FLAGS.iter().map(|flag| flag.name).collect();
-    assert!(names.is_sorted(), "flags are found by binary search");
     assert_eq!(BTreeSet::from_iter(&names).len(), names.len());
-    for flag in &FLAGS {
+    for flag in &*FLAGS {
         let may_be_empty = flag.default.is_empty();
         assert!(may_be_empty || flag.kind.parse(flag.default).is_ok(), "{}", flag.name);
         assert!(help(&[]).contains(&format!("  --{} '{}'", flag.name, flag.default)));

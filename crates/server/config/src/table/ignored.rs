@@ -1,4 +1,7 @@
-//! The flags that have no row in the table.
+//! etcd's flags that change nothing here.
+
+use super::row::{Flag, idle};
+use crate::value::SettingType;
 
 /// Flags that etcd ignores with a warning.
 pub(crate) const IGNORED: [&str; 15] = [
@@ -17,4 +20,69 @@ pub(crate) const IGNORED: [&str; 15] = [
     "test.outputdir",
     "v",
     "vv",
+];
+
+pub(super) const WITHOUT_EFFECT: &[Flag] = &[
+    idle(
+        "backend-batch-limit",
+        SettingType::Int,
+        "0",
+        "the changes of all entries that wait are written in one batch",
+    ),
+    idle("backend-bbolt-freelist-type", SettingType::Text, "", "there is no bbolt database"),
+    idle(
+        "client-cert-file",
+        SettingType::Text,
+        "",
+        "the member does not connect to its own client URLs; the files are only checked",
+    ),
+    idle(
+        "client-key-file",
+        SettingType::Text,
+        "",
+        "the member does not connect to its own client URLs; the files are only checked",
+    ),
+    idle(
+        "grpc-keepalive-min-time",
+        SettingType::Duration,
+        "5s",
+        "clients that ping often are not disconnected",
+    ),
+    idle("max-snapshots", SettingType::Uint, "5", "there are no .snap files"),
+    idle(
+        "max-wals",
+        SettingType::Uint,
+        "5",
+        "files of the raft log are deleted as soon as they are not needed",
+    ),
+    idle("memory-mlock", SettingType::Bool, "false", "the database is not mapped into memory"),
+    idle(
+        "raft-read-timeout",
+        SettingType::Duration,
+        "5s",
+        "a peer that does not answer is always noticed within five seconds",
+    ),
+    idle(
+        "raft-write-timeout",
+        SettingType::Duration,
+        "5s",
+        "a peer that does not answer is always noticed within five seconds",
+    ),
+    idle(
+        "socket-reuse-address",
+        SettingType::Bool,
+        "false",
+        "the option is always set, as in etcd on Linux",
+    ),
+    idle(
+        "v2-deprecation",
+        SettingType::SomeOf(&[
+            "write-only",
+            "write-only-skip-check",
+            "write-only-drop-data",
+            "gone",
+        ]),
+        "",
+        "only enable-v2 decides whether the v2 API is served",
+    ),
 ];
