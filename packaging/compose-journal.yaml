@@ -1,4 +1,4 @@
-# PostgreSQL as the journal, and any number of members. docs/scaling.md describes it.
+# PostgreSQL as the journal, and any number of members. docs/guide/postgres.md describes it.
 #
 #   (umask 077; openssl rand -hex 24 > packaging/journal-password)
 #   docker compose --file packaging/compose-journal.yaml up --detach --scale member=3

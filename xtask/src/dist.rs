@@ -26,7 +26,8 @@ const FILES: [&str; 5] =
     ["ARCHITECTURE.md", "CONTRIBUTING.md", "LICENSE", "README.md", "SECURITY.md"];
 
 /// The folders whose pages and pictures are copied, because the README links to them.
-const PAGES: [&str; 2] = ["benches", "docs"];
+const PAGES: [&str; 5] =
+    ["benches", "docs/development", "docs/guide", "docs/operations", "docs/reference"];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let options = Options::read(arguments)?;

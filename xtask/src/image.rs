@@ -231,7 +231,7 @@ mod tests {
         for wrong in ["", "images.example/", "https://images.example", "a/B", "a/etcd:1"] {
             name(&[&format!("--repository={wrong}")]).expect_err(wrong);
         }
-        let page = fs::read_to_string(top().join("docs/kubernetes.md"));
+        let page = fs::read_to_string(top().join("docs/guide/kubeadm.md"));
         assert!(page.expect("the page can be read").contains(&format!("imageTag: {release}\n")));
     }
 

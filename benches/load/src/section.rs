@@ -3,13 +3,14 @@
 //! A page contains everything that defines a table, so its commands and figures cannot diverge:
 //!
 //! ```text
-//!     cargo xtask bench neighbours --seconds=3        the last commands before the table
+//! cargo xtask bench neighbours --seconds=3            the last commands before the table
 //! <!-- columns of neighbours: p99 ms; peak MiB -->    the layout, the name, and the figures
 //! | … |
 //! <!-- end -->
 //! ```
 //!
-//! With `rows` in place of `columns`, each figure has a row and each server a column.
+//! With `rows` in place of `columns`, each figure has a row and each server a column. A `summary`
+//! has only the medians and the ratio.
 
 mod layout;
 
@@ -25,9 +26,9 @@ use self::layout::{Layout, Printed};
 use crate::wire::Broken;
 
 const PAGES: [&str; 3] =
-    ["docs/performance.md", "docs/scaling.md", "docs/storage-and-transport.md"];
+    ["benches/PROFILE.md", "benches/README.md", "docs/reference/performance.md"];
 
-const COMMAND: &str = "    cargo xtask bench ";
+const COMMAND: &str = "cargo xtask bench ";
 const END: &str = "<!-- end -->";
 
 /// The benchmarks that get a new folder as `--output`. `matrix` would reuse the cells in an old
@@ -125,6 +126,7 @@ fn slots(page: &str) -> Result<Vec<Slot>, Broken> {
         let (layout, rest) = match line.trim_end().trim_end_matches(" -->").split_once(" of ") {
             Some(("<!-- rows", rest)) => (Layout::Rows, rest),
             Some(("<!-- columns", rest)) => (Layout::Columns, rest),
+            Some(("<!-- summary", rest)) => (Layout::Summary, rest),
             _ => continue,
         };
         let (name, figures) = rest.split_once(": ").unwrap_or((rest, ""));

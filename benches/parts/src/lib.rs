@@ -3,7 +3,7 @@
 //! `cargo bench --package etcdd-parts-bench` measures all parts that are compiled in, through their
 //! contracts. Engines write, read and scan the records of a member. Logs append and sync entries.
 //! Transports send frames and snapshots. Consensus orders proposals, with one member and with
-//! three. `benches/PARTS.md` has the commands.
+//! three. `benches/README.md` has the commands.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,4 @@
-//! The steps of `docs/helm.md`, on one node with a real kubelet and containerd.
+//! The steps of `docs/guide/helm.md`, on one node with a real kubelet and containerd.
 
 use std::process::Command;
 use std::thread;

@@ -1,5 +1,6 @@
-//! The steps of `docs/kubernetes.md`, with the real `kubeadm` and `kube-apiserver` on three nodes,
-//! a migration from etcd node by node, an API server behind the gRPC proxy, and one on a journal.
+//! The steps of `docs/guide/kubeadm.md`, with the real `kubeadm` and `kube-apiserver` on three
+//! nodes, a migration from etcd node by node, an API server behind the gRPC proxy, and one on a
+//! journal.
 //!
 //! Each node has its own network and mount namespaces, and reaches only the other nodes. The test
 //! takes the place of the kubelet: it runs the commands of kubeadm's manifests. It needs root, and

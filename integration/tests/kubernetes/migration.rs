@@ -4,7 +4,8 @@
 //! API server of its node. The manager exits if it cannot renew its lease for 10 s. etcd alone
 //! takes 7 s to stop while watches are open, so its successor cannot promise the leadership of a
 //! manager on the same node. One test has kubeadm's manifests, and allows only that loss. The other
-//! lists all members for the manager's API server, as `docs/migration.md` advises, and allows none.
+//! lists all members for the manager's API server, as `docs/guide/migration.md` advises, and allows
+//! none.
 
 use integration::{Process, eventually};
 use rustix::process::Signal;

@@ -1,4 +1,4 @@
-//! The way from kine that docs/journal.md describes.
+//! The way from kine that docs/guide/postgres.md describes.
 
 use std::process::Command;
 

@@ -3,7 +3,7 @@
 #   kubectl create secret generic etcd-root --from-literal=password="$(openssl rand -hex 24)"
 #
 # Each client needs a user, a certificate from the Issuer NAME-ca, and the label NAME-client=true.
-# Add encrypted backups as in docs/helm.md.
+# Add encrypted backups as in docs/guide/helm.md.
 auth:
   rootPasswordSecret: etcd-root
 tls:

@@ -1,4 +1,4 @@
-# docs/helm.md describes the tasks. values.schema.json rejects unknown keys.
+# docs/guide/helm.md describes the tasks. values.schema.json rejects unknown keys.
 
 # The objects are named RELEASE-nameOverride, or fullnameOverride. Neither can change later.
 nameOverride: ""

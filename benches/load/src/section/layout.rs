@@ -8,6 +8,7 @@ use crate::report::table;
 pub(super) enum Layout {
     Rows,
     Columns,
+    Summary,
 }
 
 /// The chosen parts of reports that have the same first servers.
@@ -50,6 +51,7 @@ impl Printed {
         let first = match layout {
             _ if self.rows.is_empty() => String::new(),
             Layout::Rows => self.in_rows() + "\n",
+            Layout::Summary => self.in_summary() + "\n",
             Layout::Columns => self.in_columns(figures) + "\n",
         };
         format!("\n{first}{}", self.verbatim)
@@ -79,6 +81,21 @@ impl Printed {
             }
             row.resize(headings.len(), "–".to_owned());
             row
+        });
+        table(&headings, rows)
+    }
+
+    fn in_summary(&self) -> String {
+        let servers = self.servers.iter().map(String::as_str);
+        let headings: Vec<&str> =
+            ["Workload", "Measure"].into_iter().chain(servers).chain(["Times better"]).collect();
+        let rows = self.rows.iter().map(|row| {
+            let medians = row[2..].iter().filter_map(|cell| cell.split(' ').next());
+            let ratio = row
+                .last()
+                .and_then(|cell| cell.split_once(" = "))
+                .map_or("–", |(_, ratio)| ratio);
+            row[..2].iter().cloned().chain(medians.chain([ratio]).map(str::to_owned)).collect()
         });
         table(&headings, rows)
     }
@@ -121,6 +138,8 @@ mod tests {
         );
         let rows = printed.markdown(Layout::Rows, &figures);
         assert!(rows.contains("---|\n| put | ms | 6 | 2 = 3.00× |\n\n"), "{rows}");
+        let summary = printed.markdown(Layout::Summary, &figures);
+        assert!(summary.contains("| put | ms | 6 | 2 | 3.00× |\n"), "{summary}");
         assert!(printed.chart().unwrap().contains("3.00"));
     }
 }

@@ -7,6 +7,14 @@
 //!   /v2/members, /v2/machines ─► members  ─┴─► Services::cluster
 //! ```
 //!
+//! # The path of a request
+//!
+//! 1. This crate parses the path and the form. `api` checks the request against the users of both
+//!    APIs.
+//! 2. A write takes the path of a v3 put, and `v2store` applies it. A watch is a position in the
+//!    replicated history.
+//! 3. On the leader, `host` proposes the removal of expired keys.
+//!
 //! # Invariants
 //!
 //! - This crate decides no permission. It passes the credentials of each request to the store.

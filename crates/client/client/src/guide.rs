@@ -1,1 +1,1 @@
-#![doc = include_str!("../../../../docs/client.md")]
+#![doc = include_str!("../../../../docs/guide/rust-client.md")]

@@ -21,6 +21,20 @@
 //! A read proves neither a commit nor a loss. A primary can show a row that its standby lacks, and
 //! a primary that a failover has replaced can still answer with an old page.
 //!
+//! # The path of a write
+//!
+//! 1. The leader gives the entry an index. One journal call is in flight on a thread of `host`, and
+//!    the next batch gathers meanwhile (`leader.rs`).
+//! 2. The journal appends the batch if the leader's term and last index still match. The write is
+//!    committed when that call is done. After an unknown outcome, the leader writes the same
+//!    entries at the same indexes again.
+//! 3. The leader sends committed entries to its followers, and waits for none. A follower reads
+//!    missing entries from the journal, or installs its checkpoint if they are trimmed.
+//! 4. Each read of the journal is compared with the known entries (`history.rs`). If one is lost,
+//!    the member stops. It syncs only its engine, and the term and leader of its newest entry.
+//! 5. A linearizable read waits for the leader's next write. If the journal's head stays unchanged,
+//!    another member acquires the next term (`election.rs`).
+//!
 //! # Invariants
 //!
 //! - Only committed entries enter the local log, so that log is never truncated. An entry that a

@@ -11,6 +11,18 @@
 //! The leader proposes these like other commands, so that all members revoke a lease at the same
 //! log index.
 //!
+//! # The path of a keep-alive
+//!
+//! 1. `api` takes up to 128 requests of a stream at once. On a follower, `host` forwards them to
+//!    the leader.
+//! 2. In `pipeline`, the request overtakes key writes that wait for the state machine.
+//! 3. The leader moves the deadline in memory, and writes nothing. If the lease has a checkpoint,
+//!    or one is on its way, the response waits until its removal is applied (`under_way.rs`).
+//! 4. Only the leader's deadlines count. It revokes an expired lease, with its keys, through the
+//!    log.
+//! 5. A new leader restarts all deadlines. After a short term, it checkpoints the leases that get
+//!    no keep-alives (`inherited.rs`).
+//!
 //! # Invariants
 //!
 //! - A lease does not expire early. It expires only after its time has passed on the leader's own

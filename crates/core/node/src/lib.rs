@@ -32,6 +32,11 @@
 //! process has ended (`succession.rs`), and transfers its leadership when its disk stalls
 //! (`stall.rs`).
 //!
+//! The leader of a term appends a bound proposal at most once. The node retries it only when it can
+//! never be committed: an entry of a later term is committed, and the proposal was not before it.
+//! After a snapshot, the outcome is unknown, and the proposal fails. `host` resends keep-alives and
+//! other peer RPCs to the new leader.
+//!
 //! # A journal
 //!
 //! The node passes the calls of consensus to a journal on ([`Node::poll_journal`]). `policy.rs` has

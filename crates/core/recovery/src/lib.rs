@@ -12,6 +12,13 @@
 //! | [`retention`] | what has expired, and which backup a time selects | `backup`, `autopilot` |
 //! | [`scrub`] | which backup is read back next | `autopilot` |
 //!
+//! # A restored or forced cluster
+//!
+//! 1. The command that sets the cluster's version carries the new timeline, and `state` stores it.
+//! 2. `node` and `host` tag each Raft message and peer RPC with it, and drop those of another
+//!    timeline (`gate.rs`).
+//! 3. `member` dials the peers that do not respond. It reports a conflict, or fences itself.
+//!
 //! # Invariants
 //!
 //! - An unknown timeline never blocks a peer.

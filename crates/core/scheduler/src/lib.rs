@@ -11,6 +11,14 @@
 //! take without such work. It gives the work nearly all time while requests stay within a factor of
 //! that delay, and lengthens the rests when they do not. [`fair`] orders the requests of clients.
 //!
+//! # The path of background work
+//!
+//! 1. `host` reports request latencies to the member's `Scheduler`.
+//! 2. Each job asks a `Pacer` for its next time slice, with a priority. It gets a pause and a time
+//!    to work (`background.rs`).
+//! 3. The engine gets a pacer for its flushes and merges through `Backend::set_pacer`. The
+//!    simulator runs the same scheduler on its own clock.
+//!
 //! # Invariants
 //!
 //! - Work on a member without clients never rests.

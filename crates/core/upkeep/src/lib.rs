@@ -23,6 +23,16 @@
 //! waits, so a `?` in it reads "wait for this". After each event, all machines advance until all of
 //! them wait. [`OfflineRepair`] is the machine of a member that has no usable engine.
 //!
+//! # The path of a repair
+//!
+//! 1. The other voters keep and hash their state after one log entry. A member of the majority
+//!    sends it as a snapshot. `repair.rs` lists the functions in order.
+//! 2. The repaired member stores the copy in a second engine, and hashes it again.
+//! 3. A running member applies its log to the copy, and swaps it in at the same applied index. A
+//!    member with damaged files or lost entries fetches the copy before it opens its engine.
+//! 4. This crate decides every step, so the simulator runs repairs too. `machine-etcd` and `host`
+//!    only execute its tasks.
+//!
 //! # Invariants
 //!
 //! - Only a proven difference raises the alarm CORRUPT.

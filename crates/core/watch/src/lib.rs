@@ -14,6 +14,16 @@
 //! time, and serves all watchers that need its revisions. The events of a large revision stay in
 //! the engine until they are sent: see [`LazyResponse`].
 //!
+//! # The path of a watch
+//!
+//! 1. `api` sends the request to the state machine, which owns the `Hub` of all watchers.
+//! 2. A watcher that starts in the past reads from a ring of recent changes, or from the engine.
+//!    Watchers that are behind share their engine reads (`scans.rs`), and streams are served
+//!    round-robin.
+//! 3. Each new change is matched once against all live watchers. `api` encodes it for each stream.
+//! 4. Each stream has a bounded queue (`stream.rs`), so a client that stops reading delays only its
+//!    own watchers. `host` reserves the memory of all queues from the budget.
+//!
 //! # Invariants
 //!
 //! - A watcher receives every matching event from its start revision on, exactly once and in the

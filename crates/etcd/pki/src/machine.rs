@@ -1,4 +1,5 @@
-//! What a machine keeps outside its data directory. `docs/certificates.md` lists the files.
+//! What a machine keeps outside its data directory. `docs/reference/data-directory.md` lists the
+//! files.
 
 use std::collections::BTreeSet;
 use std::env;

@@ -10,6 +10,21 @@
 //! The answers are those that etcd gives, so that its clients notice no difference. This is the
 //! only crate that turns the member's errors into statuses with etcd's texts.
 //!
+//! # Permissions
+//!
+//! 1. `shared/identify.rs` finds the user by its token or certificate, and puts it into the
+//!    command's header.
+//! 2. `state` checks a command when it applies it. All members agree, because users and roles are
+//!    replicated.
+//! 3. A read is checked on the published state that it reads.
+//!
+//! # Client failover
+//!
+//! 1. `host` probes the member with reads of its own, and asks its peers if one is late.
+//!    `lifecycle` decides whether the member is fit.
+//! 2. If not, `admission/diversion.rs` rejects calls before their handlers run, provided that the
+//!    client retries them. It ends streams only for clients that opt in.
+//!
 //! # Invariants
 //!
 //! - Every call passes the checks of its row in `calls.rs`, whichever front end it comes from.

@@ -17,6 +17,19 @@
 //! | `backups` | saves backups while the member leads, and restores one |
 //! | `calls`, `drain`, `events` | the services of `etcdd.autopilot.v1` |
 //!
+//! # The path of a machine that joins
+//!
+//! 1. `etcdd join` verifies a voter by its token, and gets certificates (`enrolment.rs`). Without a
+//!    certificate, a peer connection reaches only those endpoints.
+//! 2. The member asks all known machines what data they have. `lifecycle::discovery` decides
+//!    whether it bootstraps, joins or waits.
+//! 3. The leader's reconciler in `upkeep` moves toward the target number of voters, one step at a
+//!    time.
+//! 4. The registry in `state` stores that target, the hashes of tokens and credentials, and
+//!    revocations. Each change is a compare-and-swap on its version.
+//! 5. Each machine follows the registry's shared settings and CA rotation state by itself. `pki`
+//!    decides which CA signs in which phase. Private keys never enter the log.
+//!
 //! # Invariants
 //!
 //! - No secret and no key enters the registry, a log line or an error.

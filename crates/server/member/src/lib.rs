@@ -10,6 +10,19 @@
 //! Other programs can embed members with [`Config`] and [`Member`]. The crate `datadir` contains
 //! data directories and the parts that write them.
 //!
+//! # The path of a restart
+//!
+//! 1. `lifecycle::start` decides each step from the directory and the flags. `start.rs` executes
+//!    its effects with files and sockets.
+//! 2. `datadir` checks that the chosen components wrote the directory, or converts etcd's in place.
+//! 3. `pipeline::reconcile` compares the engine with the log. The engine is ahead only after a
+//!    crash during a snapshot installation; the log then takes the snapshot's position. `host`
+//!    refuses a log that ends before the high-water mark.
+//! 4. This crate creates the transport, and `host` starts the node. Entries that the engine lacks
+//!    are applied again.
+//! 5. The member serves peers at once, and clients when it has joined its cluster.
+//!    `lifecycle::bootstrap_check` stops it if its peers later reveal a wrong start.
+//!
 //! # Invariants
 //!
 //! - A new member creates its data only after its flags and its cluster have been checked.

@@ -1,1 +1,1 @@
-#![doc = include_str!("../../../../docs/embedding.md")]
+#![doc = include_str!("../../../../docs/development/embedding.md")]

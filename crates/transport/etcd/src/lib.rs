@@ -13,6 +13,19 @@
 //! Unlike other transports, this one reads frames and questions, because it translates them. As in
 //! etcd, all messages except appends share one stream, so a large proposal can delay a heartbeat.
 //!
+//! # The life of a mixed cluster
+//!
+//! 1. At startup, `lifecycle::peer_versions` finds out whether a peer runs etcd. If so, the member
+//!    marks its empty engine as open for etcd, or `datadir` converts etcd's directory without
+//!    changing an entry. If no peer responds, the conversion waits.
+//! 2. `Mixed` probes each peer, and chooses its protocol (`mixed.rs`).
+//! 3. `state` applies entries as etcd does, and rejects what etcd could not apply. `host` converts
+//!    snapshots in both directions. `xtask/src/tidy/policies.rs` lists the modules that may depend
+//!    on this mode.
+//! 4. `upkeep` closes or reopens the cluster with one entry. Peers that need earlier entries get a
+//!    snapshot.
+//! 5. For a rollback, `datadir` writes etcd's files, and swaps them in.
+//!
 //! # Invariants
 //!
 //! - While the cluster is closed, nothing is sent or accepted in etcd's protocol.

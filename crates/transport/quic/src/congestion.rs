@@ -4,7 +4,7 @@
 //! third, and is the fastest algorithm that `quinn` has. On a long path, packets are also lost for
 //! other reasons, the sender notices each loss late, and Cubic needs many round trips to enlarge
 //! its window again. BBR keeps to the rate at which packets arrive. On the loopback device BBR is
-//! slower than Cubic (`docs/storage-and-transport.md`).
+//! slower than Cubic (`docs/reference/components.md`).
 
 use std::any::Any;
 use std::sync::Arc;

@@ -27,7 +27,8 @@ const RETRIES: RetryConfig = RetryConfig {
     retry_timeout: Duration::from_secs(3 * 60),
 };
 
-/// The settings of a bucket, by the names of the environment variables that `docs/backup.md` lists.
+/// The settings of a bucket, by the names of the environment variables that
+/// `docs/reference/backup-storage.md` lists.
 #[derive(Clone, Default)]
 pub struct BucketOptions {
     variables: BTreeMap<String, String>,
