@@ -9,6 +9,7 @@ mod crate_roots;
 mod default_members;
 mod layers;
 mod lexemes;
+mod links;
 mod manifests;
 mod policies;
 mod profiles;
@@ -28,14 +29,15 @@ use workspace::Workspace;
 
 use crate::build::usage;
 
-pub(crate) const DOES: &str =
-    "check layers, circles, purity, sizes, words, manifests, suites, unsafe code; or list: circles";
+pub(crate) const DOES: &str = "check layers, circles, purity, sizes, words, links, manifests, \
+    suites, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 13] = [
+const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 14] = [
     circles::check,
     crate_roots::check,
     default_members::check,
     layers::check,
+    links::check,
     manifests::check,
     policies::check,
     profiles::check,

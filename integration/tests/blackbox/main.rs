@@ -19,6 +19,7 @@ mod debug;
 mod discovery;
 mod disk_full;
 mod diversion;
+mod docs;
 mod doctor;
 mod downgrade;
 mod etcdctl;

@@ -60,8 +60,8 @@ const PACKAGING: &[&str] = &["compose::", "dockerfile::", "packages::"];
 /// Container tests that need a server with optional components.
 const OPTIONAL: &[&str] = &["_fjall", "_redb", "_rocksdb", "_sled", "over_quic", "with_raftrs"];
 
-/// Black-box tests of compatibility with released versions.
-const CI_BLACKBOX: &[&str] = &["released::", "release_0_1_3"];
+/// Black-box tests of the docs, and of compatibility with released versions.
+const CI_BLACKBOX: &[&str] = &["docs::", "released::", "release_0_1_3"];
 
 /// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
 const NOT_IN_CI: &[&str] = &["a_journal", "an_open_cluster", "equal_states"];
@@ -76,7 +76,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "ci",
         about: "the black-box tests and simulations that every change must pass",
-        tools: "client-nemesis etcd-3.5.1 etcd-3.7 iproute2",
+        tools: "client-nemesis docs etcd-3.5.1 etcd-3.7 iproute2",
         steps: &[
             integration("differential", Except(&[NOT_IN_CI]), Debug, Parallel),
             integration("blackbox", OnlyExcept(CI_BLACKBOX, NOT_IN_CI), Debug, Parallel),
@@ -89,7 +89,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "blackbox",
         about: "the release build in real clusters",
-        tools: "etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 openssl pgbouncer postgresql",
+        tools: "docs etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 openssl pgbouncer postgresql",
         steps: &[integration(
             "blackbox",
             Except(&[COMPONENTS, ECOSYSTEM, CHAOS, UPGRADES]),

@@ -4,7 +4,7 @@ use super::{Complaint, source::Source, workspace::Workspace};
 
 const WORDS: [&str; 5] = ["whoever", "nobody", "somebody", "anybody", "whatever"];
 
-/// How often `WORDS` may occur in the whole workspace. `CONTRIBUTING.md` has one example.
+/// How often `WORDS` may occur in the whole workspace.
 const LIMIT: usize = 1;
 
 /// This file is not counted, because it has to contain the words.
