@@ -241,7 +241,7 @@ impl Bucket {
 
     fn failure(&self, verb: &str, name: &str) -> impl Fn(object_store::Error) -> Error {
         let what = format!("could not {verb} {}", self.describe(name));
-        move |error| Error::new(format!("{what} ({})", reason(&error)))
+        move |error| Error::bucket(&what, &reason(&error))
     }
 }
 

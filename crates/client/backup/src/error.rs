@@ -12,7 +12,7 @@ pub struct Error {
 }
 
 impl Error {
-    /// Whether a file system was full, or its quota was used up.
+    /// Whether a file system or a bucket was full, or its quota was used up.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
         self.is_out_of_space
@@ -28,6 +28,15 @@ impl Error {
         Self { message, is_out_of_space }
     }
 
+    /// Object stores share no status or error code for a full bucket, so their message decides.
+    pub(crate) fn bucket(what: &str, server_message: &str) -> Self {
+        let lowercase = server_message.to_lowercase();
+        let is_out_of_space = ["no space left on device", "quota exceeded"]
+            .iter()
+            .any(|text| lowercase.contains(text));
+        Self { message: format!("{what} ({server_message})"), is_out_of_space }
+    }
+
     /// Converts the error of an attempt to `verb` a file.
     pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |cause| {
@@ -37,7 +46,10 @@ impl Error {
 
     /// Adds the failure of the cleanup after this error.
     pub(crate) fn and(self, also: &Self) -> Self {
-        Self { message: format!("{self}; {also}"), ..self }
+        Self {
+            message: format!("{self}; {also}"),
+            is_out_of_space: self.is_out_of_space || also.is_out_of_space,
+        }
     }
 }
 
@@ -80,5 +92,19 @@ impl From<Error> for ReadFailure {
 impl From<ReadFailure> for Error {
     fn from((ReadFailure::Damaged(error) | ReadFailure::Unreadable(error)): ReadFailure) -> Self {
         error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_or_bucket_is_recognized_but_a_file_name_is_not() {
+        let write = Error::file("write", Path::new("quota exceeded"));
+        assert!(write(io::ErrorKind::StorageFull.into()).is_out_of_space());
+        assert!(!write(io::ErrorKind::NotFound.into()).is_out_of_space());
+        assert!(Error::bucket("upload", "400: Bucket quota exceeded").is_out_of_space());
+        assert!(!Error::bucket("upload", "403: Access denied").is_out_of_space());
     }
 }
