@@ -180,7 +180,7 @@ pub(super) const AUTOPILOT: &[Flag] = &[
         "backup-identity-file",
         SettingType::Text,
         "",
-        "age private key for --autopilot-restore; it is read only for a restore",
+        "file with the age private key; it is read only for --autopilot-restore",
     ),
     flag(
         "machine-dir",
@@ -192,7 +192,7 @@ pub(super) const AUTOPILOT: &[Flag] = &[
         "certificate-life",
         SettingType::Period,
         "2160h0m0s",
-        "lifetime of the member certificates in --machine-dir",
+        "lifetime of the certificates that this member signs for itself and other machines",
     ),
     flag(
         "tls-san",

@@ -108,7 +108,7 @@ pub(super) const CLIENT_API: &[Flag] = &[
         "memory-limit",
         SettingType::Text,
         "",
-        "memory budget, such as 512MiB; if empty, half of the RAM or 3/4 of the cgroup limit",
+        "memory budget of 256MiB or more; if empty, at most 1/2 of the RAM and 3/4 of the cgroup",
     ),
     flag(
         "max-request-bytes",

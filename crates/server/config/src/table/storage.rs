@@ -27,7 +27,7 @@ pub(super) const STORAGE: &[Flag] = &[
         "backend-batch-interval",
         SettingType::Duration,
         "0s",
-        "how long a single member may delay engine syncs, from 5s to 4m; reduces flash wear",
+        "engine sync interval of a single member, from 5s to 4m; always 5s with a journal",
     ),
     flag(
         "bootstrap-defrag-threshold-megabytes",
@@ -100,7 +100,7 @@ pub(super) const RECOVERY: &[Flag] = &[
         "auto-repair",
         SettingType::Bool,
         "false",
-        "replace damaged data with a copy that a majority of the voters confirms",
+        "replace damaged, missing or diverged data with a copy that a majority confirms",
     ),
     flag(
         "force-new-cluster",
