@@ -58,44 +58,26 @@ impl<C> Command<C> {
         about: &'static str,
         run: Run<C>,
     ) -> Self {
-        Self {
-            name,
-            arguments,
-            about,
-            examples: &[],
-            flags: &[],
-            shared: &[],
-            short: "",
-            alias: None,
-            does: CommandAction::Run(run),
-        }
+        Self { arguments, ..Self::with_action(name, about, CommandAction::Run(run)) }
     }
 
     /// A command that only has subcommands.
     #[must_use]
     pub const fn group(name: &'static str, about: &'static str, children: Groups<C>) -> Self {
-        let does = CommandAction::Group(children);
-        Self {
-            name,
-            arguments: "",
-            about,
-            examples: &[],
-            flags: &[],
-            shared: &[],
-            short: "",
-            alias: None,
-            does,
-        }
+        Self::with_action(name, about, CommandAction::Group(children))
     }
 
     /// The command that prints the help of other commands.
     #[must_use]
     pub const fn help() -> Self {
         let about = "Shows the help of a command.";
-        let does = CommandAction::Help;
+        Self { arguments: "[command]", ..Self::with_action("help", about, CommandAction::Help) }
+    }
+
+    const fn with_action(name: &'static str, about: &'static str, does: CommandAction<C>) -> Self {
         Self {
-            name: "help",
-            arguments: "[command]",
+            name,
+            arguments: "",
             about,
             examples: &[],
             flags: &[],
