@@ -12,7 +12,7 @@
 //! | [`bootstrap_check`] | whether its peers show that it has started in a wrong way | `member` |
 //! | [`registration`] | with a journal: which members are listed | `host` |
 //! | [`checkpoints`] | with a journal: when checkpoints are stored, and entries trimmed | `host` |
-//! | [`discovery`] | with the autopilot: whether a member founds, joins or waits | [`start`] |
+//! | [`discovery`] | with the autopilot: whether a member bootstraps, joins or waits | [`start`] |
 //! | [`changes`] | whether a change of members is safe | `host` |
 //! | [`Stalls`] | whether a leader must ask a quorum before it renews a lease | `host` |
 //! | [`Condition`] | whether the member can serve a call, a stream or a health page | `api` |
