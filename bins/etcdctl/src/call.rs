@@ -60,7 +60,7 @@ impl Call {
     pub(crate) fn client_with(&self, settings: &Settings) -> Result<Client, Failure> {
         let runtime = &self.session()?.runtime;
         match &settings.offline {
-            Some(offline) => offline.open(runtime),
+            Some(offline) => offline.open(runtime, 0),
             None => self.logged_in(new_client(settings, runtime)?),
         }
     }
@@ -87,6 +87,11 @@ impl Call {
         let _on_runtime = session.runtime.enter();
         let cluster = session.cluster.as_ref().expect("commands for endpoints accept no file");
         cluster.at(endpoint).map_err(no_client)
+    }
+
+    /// The runtime of all clients.
+    pub(crate) fn runtime(&self) -> Result<&Runtime, Failure> {
+        Ok(&self.session()?.runtime)
     }
 
     /// Runs a future to completion.

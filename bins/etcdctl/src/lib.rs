@@ -36,6 +36,7 @@ mod print;
 mod profile;
 mod progress;
 mod signals;
+mod times;
 mod tree;
 mod v2;
 

@@ -91,32 +91,69 @@ impl Offline {
         path.display().to_string()
     }
 
-    /// Opens the source. Its client has no timeout, because there is no server that could be stuck.
-    pub(crate) fn open(&self, runtime: &Runtime) -> Result<Client, Failure> {
-        if !FILES.is_on {
-            return Err(FILES.missing());
-        }
-        signals::on_fatal(files::remove_copies_and_exit)?;
-        // All files of a directory are open while it is copied.
-        files::raise_descriptors_max();
-        let _on_runtime = runtime.enter();
-        let services = match self {
-            Self::Directory { path, wal_dir: None } => files::directory(path)?,
-            Self::Directory { path, wal_dir: Some(log) } => files::directory_with_log(path, log)?,
+    /// The backups, if the source is a backup directory.
+    pub(crate) fn backups(&self) -> Result<Option<Store>, Failure> {
+        match self {
             Self::Snapshot { path, identity_file } if path.is_dir() && BACKUP.is_on => {
-                let folder = tempfile::tempdir()?;
-                let (store, file) = (Store::directory(path.clone()), folder.path().join("newest"));
                 let identities = identity_file.as_deref().map(Identities::read).transpose()?;
-                let store = store.with_identities(identities.unwrap_or_default());
-                let mut options = RestoreOptions::new(RestorePoint::Newest, UNKNOWN_TTL_S);
-                options.hash_check = Some((&has_hash, "--skip-hash-check to `backup restore`"));
-                runtime.block_on(backup::restore(&store, &file, options))?;
-                files::snapshot(&file)?
+                Ok(Some(
+                    Store::directory(path.clone()).with_identities(identities.unwrap_or_default()),
+                ))
             }
-            Self::Snapshot { path, .. } => files::snapshot(path)?,
-        };
-        Ok(Client::over(services).with_timeout(None))
+            _ => Ok(None),
+        }
     }
+
+    /// Opens the source. Among backups, `revision` selects one; 0 means the newest.
+    pub(crate) fn open(&self, runtime: &Runtime, revision: i64) -> Result<Client, Failure> {
+        if let Some(store) = self.backups()? {
+            return open_backup(runtime, &store, revision);
+        }
+        open_with(runtime, || {
+            Ok(Client::over(match self {
+                Self::Directory { path, wal_dir: None } => files::directory(path)?,
+                Self::Directory { path, wal_dir: Some(log) } => {
+                    files::directory_with_log(path, log)?
+                }
+                Self::Snapshot { path, .. } => files::snapshot(path)?,
+            }))
+        })
+    }
+}
+
+/// Opens the newest backup, or an older one if the newest has compacted this revision.
+pub(crate) fn open_backup(
+    runtime: &Runtime,
+    store: &Store,
+    revision: i64,
+) -> Result<Client, Failure> {
+    open_with(runtime, || {
+        let newest = runtime.block_on(backup::select(store, RestorePoint::Newest))?;
+        let point = match (1..newest.compact_revision).contains(&revision) {
+            true => RestorePoint::Revision(revision, None),
+            false => RestorePoint::Number(newest.number),
+        };
+        let mut options = RestoreOptions::new(point, UNKNOWN_TTL_S);
+        options.hash_check = Some((&has_hash, "--skip-hash-check to `backup restore`"));
+        let restore =
+            |file: &Path| runtime.block_on(backup::restore(store, file, options)).map(drop);
+        Ok(Client::over(files::temporary_snapshot(restore)??))
+    })
+}
+
+/// The client has no timeout, because there is no server that could be stuck.
+fn open_with(
+    runtime: &Runtime,
+    open: impl FnOnce() -> Result<Client, Failure>,
+) -> Result<Client, Failure> {
+    if !FILES.is_on {
+        return Err(FILES.missing());
+    }
+    signals::on_fatal(files::remove_copies_and_exit)?;
+    // All files of a directory are open while it is copied.
+    files::raise_descriptors_max();
+    let _on_runtime = runtime.enter();
+    Ok(open()?.with_timeout(None))
 }
 
 pub(crate) fn has_hash(file: &Path, hash: u32) -> Result<bool, String> {

@@ -63,6 +63,7 @@ static KEYS: [Command; 7] = [
     .examples(&[
         "etcdctl get /app/color",
         "etcdctl get /app/ --prefix --keys-only",
+        "etcdctl get /app/color --time 10m",
         "etcdctl get /app/color --snapshot backup.db",
     ])
     .flags(&kv::GET_FLAGS)

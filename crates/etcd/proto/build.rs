@@ -9,7 +9,7 @@ use prost_build::{Config, Service, ServiceGenerator};
 use protox::prost::Message;
 use protox::prost_reflect::prost_types::{FileDescriptorProto, FileDescriptorSet};
 
-const FILES: [&str; 20] = [
+const FILES: [&str; 21] = [
     "authpb/auth.proto",
     "etcdserverpb/etcdserver.proto",
     "etcdserverpb/raft_internal.proto",
@@ -25,6 +25,7 @@ const FILES: [&str; 20] = [
     "versionpb/version.proto",
     "walpb/record.proto",
     // etcdd's own services come last, so that the methods of etcd keep their numbers.
+    "etcdd/history/v1/history.proto",
     "etcdd/inspect/v1/inspect.proto",
     "etcdd/repair/v1/repair.proto",
     "etcdd/upgrade/v1/upgrade.proto",
@@ -35,8 +36,13 @@ const FILES: [&str; 20] = [
 
 /// The packages whose methods are variants of `OwnMethod`, because `Method` is released and cannot
 /// grow. Their messages can grow, too.
-const GROWING: [&str; 4] =
-    ["etcdd.autopilot.v1", "etcdd.limits.v1", "etcdd.migrate.v1", "etcdd.upgrade.v1"];
+const GROWING: [&str; 5] = [
+    "etcdd.autopilot.v1",
+    "etcdd.history.v1",
+    "etcdd.limits.v1",
+    "etcdd.migrate.v1",
+    "etcdd.upgrade.v1",
+];
 
 /// The files whose messages are also sent as JSON.
 const IN_JSON: [&str; 5] = [

@@ -14,6 +14,7 @@ use tools::inspect::{ReadError, View};
 use crate::call::{Call, cause};
 use crate::failure::Failure;
 use crate::flags::{Flag, FlagType};
+use crate::times::{self, TimeFlag};
 
 const SEPARATOR: Flag =
     Flag::new("separator", FlagType::String, "character that ends each level of a key")
@@ -58,9 +59,15 @@ fn limit(call: &Call, flag: &str) -> Result<usize, Failure> {
     number(call, flag, 0..=i64::MAX).map(|limit| if limit == 0 { usize::MAX } else { limit })
 }
 
-/// The keys of the cluster or the file at a revision; 0 means the current one.
-fn view(call: &Call, prefix: &Bytes, revision: i64) -> Result<View, Failure> {
-    read(call, View::open(call.client()?, call.settings()?.source_name(), prefix, revision))
+/// The keys of the cluster or the file at a time, or else at a revision; 0 means the current one.
+fn view(
+    call: &Call,
+    prefix: &Bytes,
+    revision: i64,
+    time: Option<TimeFlag>,
+) -> Result<View, Failure> {
+    let (client, revision) = times::open(call, call.settings()?, revision, time)?;
+    read(call, View::open(client, call.settings()?.source_name(), prefix, revision))
 }
 
 /// Waits for the result of reading keys.

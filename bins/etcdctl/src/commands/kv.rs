@@ -12,6 +12,7 @@ use crate::commands::text;
 use crate::failure::{Exit, Failure, write_out};
 use crate::flags::{Flag, FlagType, Parsed};
 use crate::print::{Answer, Format, Show};
+use crate::times::{self, TimeFlag};
 
 pub(crate) static COMPACTION_FLAGS: [Flag; 1] = [Flag::new(
     "physical",
@@ -19,7 +20,8 @@ pub(crate) static COMPACTION_FLAGS: [Flag; 1] = [Flag::new(
     "wait until the old revisions are deleted from storage",
 )];
 
-pub(crate) static GET_FLAGS: [Flag; 15] = [
+/// The operation in a transaction has all but the last one.
+pub(crate) static GET_FLAGS: [Flag; 16] = [
     Flag::new(
         "consistency",
         FlagType::String,
@@ -60,6 +62,7 @@ pub(crate) static GET_FLAGS: [Flag; 15] = [
         "sort by CREATE, KEY (default), MODIFY, VALUE or VERSION",
     ),
     Flag::new("stream", FlagType::Bool, "receive the keys in chunks instead of one response"),
+    times::TIME,
 ];
 
 pub(crate) static PUT_FLAGS: [Flag; 4] = [
@@ -86,7 +89,7 @@ const CANCEL_DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) fn get(call: &Call) -> Result<(), Failure> {
     let flags = &call.flags;
-    let get = get_of(flags)?;
+    let (get, time) = (get_of(flags)?, TimeFlag::read(call, "")?);
     let format = call.settings()?.format;
     if flags.bool("count-only") && format != Format::Fields {
         return Err(Failure::arguments("--count-only is only for `--write-out=fields`"));
@@ -94,7 +97,8 @@ pub(crate) fn get(call: &Call) -> Result<(), Failure> {
     if flags.bool("print-value-only") && format != Format::Simple {
         return Err(Failure::arguments("print-value-only is only for `--write-out=simple`"));
     }
-    let client = call.client()?;
+    let (client, revision) = times::open(call, call.settings()?, flags.int("rev").max(0), time)?;
+    let get = get.revision(revision);
     let response = if flags.bool("stream") {
         call.answer(async { client.get_stream(get).await?.collect().await })?
     } else {

@@ -10,7 +10,7 @@ use proto::{
 use tonic::Status;
 
 use crate::caller::Caller;
-use crate::own::{Autopilot, Limits, Migrate, Upgrade, traits};
+use crate::own::{Autopilot, History, Limits, Migrate, Upgrade, traits};
 use crate::spliced::{Messages, SplicedRange, WatchPiece, recoded};
 use crate::status::unsupported;
 
@@ -27,6 +27,8 @@ macro_rules! services {
             )*
             /// See [`Autopilot`].
             pub autopilot: Arc<dyn Autopilot>,
+            /// See [`History`].
+            pub history: Arc<dyn History>,
             /// See [`Limits`].
             pub limits: Arc<dyn Limits>,
             /// See [`Migrate`].
@@ -37,12 +39,13 @@ macro_rules! services {
 
         impl Services {
             /// The services of a value that implements all of them but [`Autopilot`], [`Limits`],
-            /// [`Migrate`] and [`Upgrade`].
+            /// [`History`], [`Migrate`] and [`Upgrade`].
             #[must_use]
             pub fn of(all: Arc<impl $($service +)* 'static>) -> Self {
                 let none = Arc::new(Unsupported);
                 let (limits, migrate, upgrade) = (none.clone(), none.clone(), none.clone());
-                Self { $($field: all.clone(),)* autopilot: none, limits, migrate, upgrade }
+                let (autopilot, history) = (none.clone(), none);
+                Self { $($field: all.clone(),)* autopilot, history, limits, migrate, upgrade }
             }
 
             /// Like [`of`](Self::of), for a value that also implements [`Upgrade`].
@@ -51,7 +54,7 @@ macro_rules! services {
                 Self { upgrade: all.clone(), ..Self::of(all) }
             }
 
-            /// The services of a value that implements all of them but [`Autopilot`].
+            /// The services of a value that implements all but [`Autopilot`] and [`History`].
             #[must_use]
             pub fn all_of(
                 all: Arc<impl $($service +)* Limits + Migrate + Upgrade + 'static>,
@@ -66,6 +69,15 @@ macro_rules! services {
             ) -> Self {
                 Self { autopilot: all.clone(), ..Self::all_of(all) }
             }
+
+            /// Like [`with_autopilot_of`](Self::with_autopilot_of), and with [`History`].
+            #[must_use]
+            pub fn with_history_of<T>(all: Arc<T>) -> Self
+            where
+                T: $($service +)* Autopilot + History + Limits + Migrate + Upgrade + 'static,
+            {
+                Self { history: all.clone(), ..Self::with_autopilot_of(all) }
+            }
         }
 
         /// An implementation that supports no call.
@@ -75,6 +87,7 @@ macro_rules! services {
         $(impl $service for Unsupported {})*
 
         impl Autopilot for Unsupported {}
+        impl History for Unsupported {}
         impl Limits for Unsupported {}
         impl Migrate for Unsupported {}
         impl Upgrade for Unsupported {}

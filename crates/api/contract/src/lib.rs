@@ -54,7 +54,7 @@ pub use self::contract::{
     Unsupported, Watch,
 };
 pub use self::data::Data;
-pub use self::own::{Autopilot, Limits, Migrate, Upgrade};
+pub use self::own::{Autopilot, History, Limits, Migrate, Upgrade};
 pub use self::request::{RequestGrant, Unfinished};
 pub use self::spliced::{Messages, RestOfRange, SplicedRange, WatchPiece, joined, recoded};
 pub use self::status::{exhausted, status, unsupported};

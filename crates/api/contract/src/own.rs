@@ -1,7 +1,9 @@
 //! The traits of etcdd's services whose methods are an [`OwnMethod`].
 
 use async_trait::async_trait;
-use proto::{OwnMethod, autopilotpb, etcdserverpb as pb, limitspb, migratepb, upgradepb};
+use proto::{
+    OwnMethod, autopilotpb, etcdserverpb as pb, historypb, limitspb, migratepb, upgradepb,
+};
 use tonic::Status;
 
 use crate::caller::Caller;
@@ -65,6 +67,12 @@ traits! {
         ConfigGet config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
         /// Changes shared settings.
         ConfigSet config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
+    }
+
+    /// `etcdd.history.v1.History`: the times of revisions.
+    History {
+        /// Returns the member's map from time to revision.
+        HistoryTimes revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
     }
 
     /// `etcdd.limits.v1.Limits`: quotas of prefixes, and limits of users.

@@ -40,5 +40,7 @@ mod txn;
 pub use datadir::raise_descriptors_max;
 
 pub use self::error::Error;
-pub use self::open::{check_beside_etcd, directory, directory_with_log, has_hash, snapshot};
+pub use self::open::{
+    check_beside_etcd, directory, directory_with_log, has_hash, snapshot, temporary_snapshot,
+};
 pub use self::scratch::remove_copies_and_exit;

@@ -52,14 +52,23 @@ pub fn directory_with_log(root: &Path, wal_dir: &Path) -> Result<Services, Error
 pub fn check_beside_etcd<E>(
     save: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Result<Result<(), Error>, E> {
-    let scratch = match Scratch::create(&std::env::temp_dir()) {
-        Ok(scratch) => scratch,
-        Err(error) => return Ok(Err(Error::Scratch(error))),
-    };
-    let file = scratch.data().with_file_name("snapshot.db");
-    save(&file)?;
-    let loaded = StateCopy::beside_etcd(&Parts::compiled_in(), &file, &scratch.data());
-    Ok(loaded.map(drop).map_err(of_datadir))
+    with_saved(save, |file, scratch| {
+        StateCopy::beside_etcd(&Parts::compiled_in(), file, &scratch.data())
+            .map(drop)
+            .map_err(of_datadir)
+    })
+}
+
+/// Opens the snapshot that `save` writes to the temporary file that it is given. That file is
+/// removed like a copy, so an interruption leaves no decrypted backup behind.
+///
+/// # Errors
+///
+/// The outer error is that of `save`. The inner one is as for [`snapshot`].
+pub fn temporary_snapshot<E>(
+    save: impl FnOnce(&Path) -> Result<(), E>,
+) -> Result<Result<Services, Error>, E> {
+    with_saved(save, |file, _| snapshot(file))
 }
 
 /// Whether a member that is restored from a snapshot file has this `HashKV`.
@@ -70,6 +79,19 @@ pub fn check_beside_etcd<E>(
 pub fn has_hash(file: &Path, hash: u32) -> Result<bool, Error> {
     let scratch = Scratch::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
     StateCopy::has_hash(&Parts::compiled_in(), file, &scratch.data(), hash).map_err(of_datadir)
+}
+
+fn with_saved<T, E>(
+    save: impl FnOnce(&Path) -> Result<(), E>,
+    read: impl FnOnce(&Path, &Scratch) -> Result<T, Error>,
+) -> Result<Result<T, Error>, E> {
+    let scratch = match Scratch::create(&std::env::temp_dir()) {
+        Ok(scratch) => scratch,
+        Err(error) => return Ok(Err(Error::Scratch(error))),
+    };
+    let file = scratch.data().with_file_name("snapshot.db");
+    save(&file)?;
+    Ok(read(&file, &scratch))
 }
 
 fn open(

@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use recovery::retention::select_by_time;
+use recovery::times::TimeMap;
 
 use crate::bucket::Listed;
 use crate::error::{Error, ReadFailure};
@@ -66,6 +69,32 @@ pub async fn newest_readable(store: &Store) -> Result<Option<Manifest>, Error> {
 /// The newest backup that a restore of this point uses.
 pub async fn select(store: &Store, point: RestorePoint) -> Result<Manifest, Error> {
     Catalog::read(store).await?.select(point).await
+}
+
+/// The map from time to revision of the newest history. A damaged manifest leaves a gap.
+pub async fn times(store: &Store) -> Result<TimeMap, Error> {
+    let catalog = Catalog::read(store).await?;
+    let mut all =
+        stream::iter(&catalog.numbers).map(|it| catalog.manifest(*it)).buffered(READS_MAX);
+    let (mut map, mut previous) = (TimeMap::default(), None::<Manifest>);
+    while let Some(read) = all.next().await {
+        let backup = match read {
+            Err(ReadFailure::Damaged(_)) => continue,
+            read => read?,
+        };
+        let is_other_history = previous.is_some_and(|previous| {
+            previous.timeline().compare(backup.timeline()).differs()
+                || catalog.is_before_gap(previous.number)
+        });
+        if is_other_history || backup.kind == BackupKind::NewHistory {
+            map = TimeMap::default();
+        }
+        let invalid =
+            |error| Error::new(format!("backup {} has invalid times: {error}", backup.number));
+        map.join(&TimeMap::decode(&STANDARD.decode(&backup.extension.times).map_err(invalid)?));
+        previous = Some(backup);
+    }
+    Ok(map)
 }
 
 /// The names in a store at one time. Names that this crate does not create are left out.

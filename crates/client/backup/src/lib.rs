@@ -54,7 +54,7 @@ mod store;
 mod verify;
 
 pub use bucket::BucketOptions;
-pub use catalog::{RestorePoint, list, newest, newest_complete, newest_readable, select};
+pub use catalog::{RestorePoint, list, newest, newest_complete, newest_readable, select, times};
 pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};

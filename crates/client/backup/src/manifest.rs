@@ -65,6 +65,9 @@ pub struct Manifest {
 pub(crate) struct Extension {
     pub(crate) provenance: Provenance,
     pub(crate) clock: BackupClock,
+    /// The part of the member's time map with the revisions of this backup, in Base64.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) times: String,
 }
 
 /// Why the content of a file is no manifest.

@@ -118,6 +118,7 @@ pub async fn save(
     extension.provenance.interval_s = interval.unwrap_or_default().as_secs();
     if let Some(previous) = previous.filter(|_| kind == BackupKind::Changes) {
         if let Some(contents) = source.changes(data, &previous).await? {
+            extension.times = source.times(&contents).await?;
             let backup = describe(catalog.next_number(), kind, &source, contents, data)?;
             let mut backup = Manifest { extension, ..backup };
             seal(store, &source, &mut backup, (draft, &staged)).await?;
@@ -136,6 +137,7 @@ pub async fn save(
         None => source.snapshot(data, progress).await?,
     };
     extension.clock = extension.clock.in_new_chain();
+    extension.times = source.times(&contents).await?;
     let backup = describe(catalog.next_number(), kind, &source, contents, data)?;
     let mut backup = Manifest { extension, ..backup };
     seal(store, &source, &mut backup, (draft, &staged)).await?;

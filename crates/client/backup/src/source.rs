@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use client::{Client, Code, Download, Get, Keys, Reason, Watch};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -16,6 +18,7 @@ use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use recovery::TimelineRelation;
 use recovery::succession::{Continuity, Provenance};
+use recovery::times::TimeMap;
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
@@ -166,6 +169,13 @@ impl Source {
             Some(now) if now.sha256 != sha256("") => Continuity::Continues,
             _ => Continuity::Unknown,
         })
+    }
+
+    /// The times of the revisions in a data file, as a manifest stores them.
+    pub(crate) async fn times(&self, contents: &Contents) -> Result<String, Error> {
+        let map =
+            TimeMap::decode(&self.client.revision_times().await?.unwrap_or_default().time_map);
+        Ok(STANDARD.encode(map.slice(contents.oldest_revision..=contents.revision).as_bytes()))
     }
 
     /// Writes a snapshot.

@@ -54,6 +54,7 @@ mod download;
 mod election;
 mod error;
 pub mod guide;
+mod history;
 mod incoming;
 mod inspect;
 mod keeper;

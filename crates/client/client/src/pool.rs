@@ -272,7 +272,7 @@ fn link(
     let grpc = Grpc::new(endpoint.connect_with_connector_lazy(confirming))
         .max_decoding_message_size(options.receive_bytes_max);
     let has_others = options.endpoints.len() > 1;
-    let services = Services::with_autopilot_of(Arc::new(MemberConnection {
+    let services = Services::with_history_of(Arc::new(MemberConnection {
         has_others,
         grpc,
         send_bytes_max: options.send_bytes_max,

@@ -67,7 +67,7 @@ impl Client {
 
     fn remote_with(&self, retrying: Option<Duration>, tokens: Option<Arc<Tokens>>) -> Services {
         let pool = Arc::clone(&self.pool);
-        Services::with_autopilot_of(Arc::new(Remote {
+        Services::with_history_of(Arc::new(Remote {
             pool,
             timeout: self.timeout,
             retrying,

@@ -6,7 +6,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::limits::LimitAction;
 use proto::{
     DIVERTED, MigrationAction, OUT_OF_SERVICE, Reason, autopilotpb, etcdserverpb as pb, health,
-    inspectpb, limitspb, migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
+    historypb, inspectpb, limitspb, migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
 };
 use tonic::Code;
 
@@ -93,7 +93,8 @@ rules! {
         pb::AuthenticateRequest, pb::AuthUserGetRequest, pb::AuthUserListRequest,
         pb::AuthRoleGetRequest, pb::AuthRoleListRequest, v3electionpb::LeaderRequest,
         health::HealthCheckRequest, health::HealthListRequest, inspectpb::UsageRequest,
-        inspectpb::TopRequest, limitspb::ListRequest, migratepb::StatusRequest;
+        inspectpb::TopRequest, limitspb::ListRequest, migratepb::StatusRequest,
+        historypb::TimesRequest;
     Always, Unlimited:
         pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest, upgradepb::StatusRequest,
         upgradepb::FinishRequest, migratepb::HashRequest, autopilotpb::StatusRequest,

@@ -2,11 +2,11 @@
 
 use futures_util::TryStreamExt;
 use proto::{
-    Method, OwnMethod, autopilotpb, etcdserverpb as pb, health, inspectpb, limitspb, migratepb,
-    repairpb, spliced, upgradepb, v3electionpb, v3lockpb,
+    Method, OwnMethod, autopilotpb, etcdserverpb as pb, health, historypb, inspectpb, limitspb,
+    migratepb, repairpb, spliced, upgradepb, v3electionpb, v3lockpb,
 };
 use services::{
-    Auth, Autopilot, Caller, Cluster, Election, Health, Inspect, Kv, Lease, Limits, Lock,
+    Auth, Autopilot, Caller, Cluster, Election, Health, History, Inspect, Kv, Lease, Limits, Lock,
     Maintenance, Messages, Migrate, Repair, SplicedRange, Upgrade, Watch, WatchPiece, async_trait,
 };
 use tonic::Status;
@@ -174,6 +174,9 @@ calls! {
         unary CaRotate ca_rotate(autopilotpb::CaRotateRequest) -> autopilotpb::CaStatusResponse;
         unary ConfigGet config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
         unary ConfigSet config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
+    }
+    history: History {
+        unary HistoryTimes revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
     }
     limits: Limits {
         unary LimitsList limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;

@@ -11,6 +11,7 @@
 //! | [`succession`] | whether a cluster may add a backup to a target | `backup` |
 //! | [`retention`] | what has expired, and which backup a time selects | `backup`, `autopilot` |
 //! | [`scrub`] | which backup is read back next | `autopilot` |
+//! | [`times`] | which revision a time selects | `member`, `backup`, `etcdctl` |
 //!
 //! # A restored or forced cluster
 //!
@@ -44,6 +45,7 @@ pub mod retention;
 pub mod scrub;
 pub mod succession;
 mod timeline;
+pub mod times;
 
 pub use gate::TimelineGate;
 pub use timeline::{Fork, ForkCause, MalformedTimeline, Timeline, TimelineId, TimelineRelation};

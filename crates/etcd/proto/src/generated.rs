@@ -30,6 +30,13 @@ pub(crate) mod etcdd {
         }
     }
 
+    pub(crate) mod history {
+        /// etcdd's own service for the times of revisions, package `etcdd.history.v1`.
+        pub mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/etcdd.history.v1.rs"));
+        }
+    }
+
     pub(crate) mod inspect {
         /// etcdd's own service for sizes and traffic, package `etcdd.inspect.v1`.
         pub mod v1 {

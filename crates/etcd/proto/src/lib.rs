@@ -55,6 +55,7 @@ pub use diversion::{
 };
 pub use gateway::DESCRIPTORS;
 pub use generated::etcdd::autopilot::v1 as autopilotpb;
+pub use generated::etcdd::history::v1 as historypb;
 pub use generated::etcdd::inspect::v1 as inspectpb;
 pub use generated::etcdd::limits::v1 as limitspb;
 pub use generated::etcdd::migrate::v1 as migratepb;

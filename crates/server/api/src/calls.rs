@@ -6,8 +6,8 @@ use futures_util::StreamExt;
 use lifecycle::{Need, Obstacle};
 use prost::Message;
 use proto::{
-    Method, autopilotpb, etcdserverpb as pb, health, inspectpb, limitspb, migratepb, repairpb,
-    spliced, upgradepb, v3electionpb, v3lockpb,
+    Method, autopilotpb, etcdserverpb as pb, health, historypb, inspectpb, limitspb, migratepb,
+    repairpb, spliced, upgradepb, v3electionpb, v3lockpb,
 };
 use services::{
     Caller, Messages, Services, SplicedRange, WatchPiece, async_trait, joined, recoded,
@@ -19,6 +19,7 @@ use crate::error;
 use crate::service::cluster::Cluster;
 use crate::service::compat::{self, Actions};
 use crate::service::health::Health;
+use crate::service::history::History;
 use crate::service::inspect::Inspect;
 use crate::service::kv::Kv;
 use crate::service::lease::Lease;
@@ -57,6 +58,7 @@ pub(crate) struct Table {
     pub(crate) actions: Actions,
     pub(crate) cluster: Cluster,
     pub(crate) health: Health,
+    pub(crate) history: History,
     pub(crate) inspect: Inspect,
     pub(crate) kv: Kv,
     pub(crate) lease: Lease,
@@ -461,6 +463,9 @@ own_calls! {
             -> autopilotpb::ConfigResponse;
         any VerifiedRoot added.autopilot: config_set(autopilotpb::ConfigSetRequest)
             -> autopilotpb::ConfigResponse;
+    }
+    History {
+        any Identity history: revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
     }
     Limits {
         voter Root actions.limits: limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;

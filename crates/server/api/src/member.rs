@@ -8,8 +8,10 @@ use axum::http::HeaderMap;
 use host::Handle;
 use lifecycle::Fitness;
 use metrics::Page;
+use parking_lot::Mutex;
 use port::Hooks;
 use proto::Method;
+use recovery::times::TimeMap;
 use serde_json::Value;
 use services::{Autopilot, Caller, Connection, Services};
 use tokio::sync::{Semaphore, watch};
@@ -25,6 +27,7 @@ use crate::service::cluster::Cluster;
 use crate::service::compat::Actions;
 use crate::service::downgrade::Downgrades;
 use crate::service::health::Health;
+use crate::service::history::History;
 use crate::service::inspect::Inspect;
 use crate::service::kv::Kv;
 use crate::service::lease::{Lease, Renewable};
@@ -53,6 +56,7 @@ pub struct Api {
     renewable: Renewable,
     downloads: Arc<Semaphore>,
     added: Services,
+    times: Arc<Mutex<TimeMap>>,
 }
 
 impl Api {
@@ -66,9 +70,9 @@ impl Api {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let shared = Shared::new(handle, options, logins, stopping);
-        let (facts, more_metrics, renewable, added) = Default::default();
+        let (facts, more_metrics, renewable, added, times) = Default::default();
         let pages = Pages { shared, hides_tenants: false, wait: None, facts, more_metrics };
-        Self { pages, renewable, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)), added }
+        Self { pages, renewable, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)), added, times }
     }
 
     /// The same API, whose metrics show these facts.
@@ -120,6 +124,13 @@ impl Api {
         });
         self.pages.shared.probing = Some(Arc::new(task));
         self.with_metrics(move |page| shown.show(page))
+    }
+
+    /// The same API, which reports the times of revisions from this map.
+    #[must_use]
+    pub fn with_times(mut self, times: Arc<Mutex<TimeMap>>) -> Self {
+        self.times = times;
+        self
     }
 
     /// The same API, whose metrics name no users and no prefixes.
@@ -213,7 +224,7 @@ impl Api {
             shared.terminator.stop_delay = Some(LOCK_STOP_DELAY);
         }
         let shared = || shared.clone();
-        Services::with_autopilot_of(Arc::new(Table {
+        Services::with_history_of(Arc::new(Table {
             origin,
             shared: shared(),
             actions: Actions {
@@ -223,6 +234,7 @@ impl Api {
             },
             cluster: Cluster { shared: shared() },
             health: Health { shared: shared() },
+            history: History { shared: shared(), times: Arc::clone(&self.times) },
             inspect: Inspect { shared: shared() },
             kv: Kv { shared: shared() },
             lease: Lease { shared: shared(), renewable: self.renewable.clone() },

@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub(crate) mod compat;
 pub(crate) mod downgrade;
 pub(crate) mod health;
+pub(crate) mod history;
 pub(crate) mod inspect;
 pub(crate) mod kv;
 pub(crate) mod lease;

@@ -45,6 +45,9 @@ pub(crate) const TIMELINE: &str = "timeline.json";
 pub(crate) const FORCE_TOKEN: &str = "forced";
 pub(crate) const FORCE_IDS: &str = "forced-ids";
 
+/// The file of `times_file.rs` in `member`.
+pub(crate) const TIMES: &str = "times";
+
 /// Only the owner has access, as with etcd.
 pub(crate) const MODE: u32 = 0o700;
 

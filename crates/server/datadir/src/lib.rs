@@ -41,6 +41,7 @@ mod recovery_files;
 mod repair;
 mod source;
 mod target;
+mod times_file;
 
 pub use convert::{Conversion, Converted};
 pub use copy::StateCopy;
@@ -56,6 +57,7 @@ pub use parts::{
 };
 pub use progress::{Progress, Step, throttled};
 pub use recovery_files::RecoveryFiles;
+pub use times_file::TimesFile;
 
 // A released name, which programs may still use.
 pub use self::PartKind as Kind;

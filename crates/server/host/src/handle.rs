@@ -177,6 +177,13 @@ impl Handle {
         }
     }
 
+    /// Like [`linearize`](Self::linearize), but retries until it succeeds, and counts neither in
+    /// metrics nor as load.
+    #[doc(hidden)]
+    pub async fn catch_up(&self) {
+        self.0.requests.probe().await;
+    }
+
     /// Reports this member's fitness again and again, from when it is ready until it stops.
     #[doc(hidden)]
     pub async fn probe(&self, report: impl Fn(lifecycle::Fitness)) {

@@ -64,6 +64,7 @@ mod root_password;
 mod security;
 mod serving;
 mod start;
+mod time_sampler;
 mod timelines;
 
 pub use self::member::Member;

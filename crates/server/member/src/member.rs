@@ -16,6 +16,7 @@ use crate::force;
 use crate::plan::{CheckedConfig, Plan};
 use crate::serving::{Addresses, Routes, Servers, log_lines};
 use crate::start::{self, Running};
+use crate::time_sampler::TimeSampler;
 use crate::{root_password, timelines};
 
 /// A running member. It serves its peers from the start, and its clients after it has joined its
@@ -25,6 +26,7 @@ pub struct Member {
     plan: Arc<Plan>,
     running: Running,
     servers: Servers,
+    time_sampler: TimeSampler,
     lifecycle: Mutex<Lifecycle>,
     /// Is set when the member has ended by itself, and the consequences are noted.
     end: OnceLock<End>,
@@ -74,6 +76,7 @@ impl Member {
                 return Err(end);
             }
         };
+        let time_sampler = TimeSampler::start(&running.handle, &plan);
         running.keep_etcd_out(&plan).await;
         let api = running.api.as_ref().expect("it has started");
         if let Some(password) = root_password {
@@ -83,7 +86,14 @@ impl Member {
         log_lines::joined(&plan, &running.handle);
         servers.show(lifecycle.wait());
         log_lines::serving_clients(&plan.config);
-        Ok(Self { plan, running, servers, lifecycle: Mutex::new(lifecycle), end: OnceLock::new() })
+        Ok(Self {
+            plan,
+            running,
+            servers,
+            time_sampler,
+            lifecycle: Mutex::new(lifecycle),
+            end: OnceLock::new(),
+        })
     }
 
     /// The interface for programs that embed the member: propose, read, watch, and query its state.
@@ -139,7 +149,7 @@ impl Member {
     ///
     /// When the member fails while it stops.
     pub async fn stop(self) -> Result<(), Error> {
-        let Self { plan, mut running, mut servers, .. } = self;
+        let Self { plan, mut running, mut servers, time_sampler, .. } = self;
         let config = &plan.config;
         let closing = |message: &str| {
             info!(
@@ -156,6 +166,7 @@ impl Member {
         // its peers to complete them, so the peers' server ends after it.
         servers.end_clients().await;
         running.handle.stop().await;
+        time_sampler.stop().await;
         log_lines::peer_traffic(config, "stopping serving");
         servers.end_peers().await;
         log_lines::peer_traffic(config, "stopped serving");

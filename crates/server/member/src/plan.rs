@@ -20,7 +20,9 @@ use host::{
 use lifecycle::Flags;
 use links::SNAPSHOT_BYTES_PER_SECOND;
 use node::TrimPolicy;
+use parking_lot::Mutex;
 use raftlog::{Identity, Opened};
+use recovery::times::TimeMap;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -49,6 +51,8 @@ pub(crate) struct Plan {
     pub(crate) chosen: ChosenParts,
     pub(crate) security: Security,
     pub(crate) resources: Resources,
+    /// The map from time to revision.
+    pub(crate) times: Arc<Mutex<TimeMap>>,
     /// Is set if the member was started with `--force-new-cluster`, even if that is ignored.
     pub(crate) force_token: Option<String>,
     pub(crate) release: &'static str,
@@ -149,7 +153,16 @@ impl Plan {
                 "the memory budget is small, so caches shrink and large requests wait"
             );
         }
-        Ok(Self { config, data, chosen, security, resources, force_token, release })
+        Ok(Self {
+            config,
+            data,
+            chosen,
+            security,
+            resources,
+            times: Arc::default(),
+            force_token,
+            release,
+        })
     }
 
     /// What decides how the member starts.

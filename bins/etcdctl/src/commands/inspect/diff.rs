@@ -1,6 +1,5 @@
 //! `diff`: the keys that differ between two revisions, clusters or files.
 
-use client::Client;
 use go::format_size;
 use tools::inspect::{Cell, Change, Diff, DiffOptions, View, describe, escape};
 
@@ -12,10 +11,12 @@ use crate::flags::{Flag, FlagType, Parsed};
 use crate::global::{self, Settings};
 use crate::offline::Offline;
 use crate::password;
+use crate::times::{self, TimeFlag};
 
-pub(crate) static FLAGS: [Flag; 14] = [
+pub(crate) static FLAGS: [Flag; 16] = [
     Flag::new("exit-code", FlagType::Bool, "exit with 1 if there are differences"),
     Flag::new("from-rev", FlagType::Int, "revision of the old side; 0 means the current one"),
+    times::FROM_TIME,
     Flag::new("ignore-leases", FlagType::Bool, "compare only keys and values"),
     Flag::new("to-cacert", FlagType::String, "like --cacert, for --to-endpoints"),
     Flag::new("to-cert", FlagType::String, "like --cert, for --to-endpoints"),
@@ -25,6 +26,7 @@ pub(crate) static FLAGS: [Flag; 14] = [
     Flag::new("to-password", FlagType::String, "like --password, for --to-endpoints"),
     Flag::new("to-rev", FlagType::Int, "revision of the new side; 0 means the current one"),
     Flag::new("to-snapshot", FlagType::String, "snapshot file of the new side"),
+    times::TO_TIME,
     Flag::new("to-user", FlagType::String, "like --user, for --to-endpoints"),
     Flag::new("to-wal-dir", FlagType::String, "like --wal-dir, for --to-data-dir"),
     Flag::new("values", FlagType::Bool, "also print the old and the new value"),
@@ -49,16 +51,28 @@ pub(crate) fn diff(call: &Call) -> Result<(), Failure> {
     let prefix = prefix(call, "diff")?;
     let [from, to] = ["from-rev", "to-rev"].map(|flag| number(call, flag, 0..=i64::MAX));
     let (from, to) = (from?, to?);
+    let (from_time, to_time) = (TimeFlag::read(call, "from-")?, TimeFlag::read(call, "to-")?);
     let new_file = Offline::named(&call.flags, "to-")?;
-    if (from, to) == (0, 0) && new_file.is_none() && !call.flags.given("to-endpoints") {
+    let are_current = (from, to) == (0, 0) && from_time.or(to_time).is_none();
+    if are_current && new_file.is_none() && !call.flags.given("to-endpoints") {
         return Err(Failure::arguments("diff needs --from-rev, --to-rev or --to-endpoints"));
     }
     let mut report = Report::new(call, COLUMNS)?;
-    let other = new_side(call, new_file)?;
-    let (old, old_name) = (call.client()?, call.settings()?.source_name());
-    let (new, new_name) = other.unwrap_or_else(|| (old.clone(), old_name.clone()));
-    let from = read(call, View::open(old, old_name, &prefix, from))?;
-    let to = read(call, View::open(new, new_name, &prefix, to))?;
+    let old_side = call.settings()?;
+    let new_side = new_side(call, new_file)?;
+    let opened = times::open(call, &new_side, to, to_time);
+    let (new, to) = opened.map_err(|failure| match call.flags.given("to-endpoints") {
+        true => explained("--to-endpoints", failure),
+        false => failure,
+    })?;
+    // Opening a file copies it, so both sides share one that has both revisions.
+    let is_shared = *old_side == new_side
+        && from_time.is_none()
+        && old_side.offline.as_ref().map_or(Ok(None), Offline::backups)?.is_none();
+    let (old, from) =
+        if is_shared { (new.clone(), from) } else { times::open(call, old_side, from, from_time)? };
+    let from = read(call, View::open(old, old_side.source_name(), &prefix, from))?;
+    let to = read(call, View::open(new, new_side.source_name(), &prefix, to))?;
     let mut options = DiffOptions::default();
     options.ignores_leases = call.flags.bool("ignore-leases");
     let (mut changes, mut differs) = (Diff::new(&from, &to, &prefix, options), false);
@@ -70,9 +84,8 @@ pub(crate) fn diff(call: &Call) -> Result<(), Failure> {
     if differs && call.flags.bool("exit-code") { Err(Failure::silent(Exit::Error)) } else { Ok(()) }
 }
 
-/// The client and the name of the new side, if it has a source of its own. Another cluster never
-/// receives the credentials of the first.
-fn new_side(call: &Call, offline: Option<Offline>) -> Result<Option<(Client, String)>, Failure> {
+/// The source of the new side. Another cluster never receives the credentials of the first.
+fn new_side(call: &Call, offline: Option<Offline>) -> Result<Settings, Failure> {
     let is_other = call.flags.given("to-endpoints");
     let mut flags = Parsed::new(&global::FLAGS);
     for name in CONNECTION {
@@ -85,20 +98,15 @@ fn new_side(call: &Call, offline: Option<Offline>) -> Result<Option<(Client, Str
         }
     }
     let first = call.settings()?.clone();
-    let open = |settings: Settings| -> Result<_, Failure> {
-        Ok(Some((call.client_with(&settings)?, settings.source_name())))
-    };
     if offline.is_some() {
-        return open(Settings { offline, ..first });
+        return Ok(Settings { offline, ..first });
     }
     if !is_other {
-        return Ok(None);
+        return Ok(first);
     }
-    let side = Settings::read(&flags, [], password::ask).and_then(|other| {
-        let Settings { endpoints, tls, credentials, .. } = other;
-        open(Settings { offline: None, endpoints, tls, credentials, ..first })
-    });
-    side.map_err(|failure| explained("--to-endpoints", failure))
+    let Settings { endpoints, tls, credentials, .. } = Settings::read(&flags, [], password::ask)
+        .map_err(|failure| explained("--to-endpoints", failure))?;
+    Ok(Settings { offline: None, endpoints, tls, credentials, ..first })
 }
 
 /// Prints a key with its old and its new record.

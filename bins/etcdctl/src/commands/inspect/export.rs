@@ -11,12 +11,14 @@ use crate::call::Call;
 use crate::failure::{Failure, write_out};
 use crate::flags::{Flag, FlagType};
 use crate::print::Format;
+use crate::times::{self, TimeFlag};
 
-pub(crate) static FLAGS: [Flag; 2] = [
+pub(crate) static FLAGS: [Flag; 3] = [
     Flag::new("output", FlagType::String, "file to write when complete; - means standard output")
         .short('o')
         .default("-"),
     Flag::new("rev", FlagType::Int, "revision to export; 0 means the current one"),
+    times::TIME,
 ];
 
 /// Lines are written when they reach the size of a pipe's buffer.
@@ -33,7 +35,7 @@ pub(crate) fn export(call: &Call) -> Result<(), Failure> {
         Some(mut file) => Ok(file.write_all(lines.as_bytes())?),
         None => write_out(lines.as_bytes()),
     };
-    let view = view(call, &prefix, revision)?;
+    let view = view(call, &prefix, revision, TimeFlag::read(call, "")?)?;
     let (mut records, mut lines, mut keys) = (Export::new(&view, &prefix), String::new(), 0_u64);
     call.wait(async {
         while let Some(record) = records.next().await.map_err(unread)? {

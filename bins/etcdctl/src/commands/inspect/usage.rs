@@ -45,7 +45,7 @@ fn run(
     options.limit = limit(call, "limit")?;
     options.is_exact = call.flags.bool("exact");
     let mut report = Report::new(call, COLUMNS)?;
-    let view = view(call, &prefix, 0)?;
+    let view = view(call, &prefix, 0, None)?;
     let root = read(call, usage(&view, prefix, options))?;
     print(&mut report, &root)?;
     report.finish()?;

@@ -108,7 +108,7 @@ pub(super) fn operation(line: &[u8]) -> Result<Operation, Failure> {
         })
     };
     match &name[..] {
-        b"get" => Ok(kv::get_of(&parse(&kv::GET_FLAGS)?)?.into()),
+        b"get" => Ok(kv::get_of(&parse(&kv::GET_FLAGS[..kv::GET_FLAGS.len() - 1])?)?.into()),
         // Standard input contains the transaction, so a value must be an argument here.
         b"put" => Ok(kv::put_of(&parse(&kv::PUT_FLAGS)?, &[])?.into()),
         b"del" => Ok(kv::delete_of(&parse(&kv::DEL_FLAGS)?)?.into()),

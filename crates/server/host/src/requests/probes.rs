@@ -30,7 +30,7 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
         let (mut patience, mut fitness) = (Patience::default(), Fitness::Fit);
         loop {
             let (began, mut probe, mut verdict) =
-                (Instant::now(), pin!(self.probe()), Fitness::Fit);
+                (Instant::now(), pin!(self.requests.probe()), Fitness::Fit);
             let is_late = timeout(election / 4, &mut probe).await.is_err();
             if is_late {
                 self.requests.latest.probe.lock().report = ProbeReport::Late;
@@ -78,19 +78,6 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
         self.requests.config.consensus.election_timeout
     }
 
-    /// Reads until that succeeds. These reads count neither in metrics nor as load.
-    async fn probe(&self) {
-        let Requests { config, ids, latest, .. } = self.requests;
-        while latest.peek(|state| state.members.current.len()) > 1 {
-            let ticket = Ticket(ids.draw());
-            let sent = self.requests.send(ticket, Event::Read { ticket });
-            if let Some(Ok(_)) = reply(sent, config.request_timeout).await {
-                return;
-            }
-            sleep(config.consensus.heartbeat).await;
-        }
-    }
-
     /// Judges this member again and again, once its probe has waited for an election timeout.
     async fn judge_late(&self, began: Instant, patience: Patience, verdict: &mut Fitness) {
         let Requests { free_space, latest, .. } = self.requests;
@@ -132,5 +119,20 @@ impl<R: Fn(Fitness)> Probes<'_, R> {
         }
         sleep(wait).await;
         PeerReports(std::iter::from_fn(|| asking.try_join_next()).flatten().flatten().collect())
+    }
+}
+
+impl Requests {
+    /// Reads until that succeeds. These reads count neither in metrics nor as load.
+    pub(crate) async fn probe(&self) {
+        let Requests { config, ids, latest, .. } = self;
+        while latest.peek(|state| state.members.current.len()) > 1 {
+            let ticket = Ticket(ids.draw());
+            let sent = self.send(ticket, Event::Read { ticket });
+            if let Some(Ok(_)) = reply(sent, config.request_timeout).await {
+                return;
+            }
+            sleep(config.consensus.heartbeat).await;
+        }
     }
 }

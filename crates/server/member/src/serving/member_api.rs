@@ -47,6 +47,7 @@ pub(super) fn api_of(
     handle.introduce(introduction);
     let api = Api::new(handle.clone(), limits, logins, stopping.clone())
         .with_facts(facts)
+        .with_times(plan.times.clone())
         .with_wait(wait);
     let api = if config.cluster.serves_as_learner() { api.with_serving_learner() } else { api };
     let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };

@@ -1,0 +1,181 @@
+//! `--time` and its variants: selects a past revision by its time.
+
+mod parse;
+
+use std::fmt::Write;
+
+use backup::Store;
+use client::Client;
+use futures_util::future::join_all;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use proto::historypb::TimesResponse;
+use recovery::times::{Ambiguity, AmbiguousTime, TOLERANCE_S, TimeMap};
+
+use self::parse::PastTime;
+use crate::call::Call;
+use crate::failure::{Exit, Failure};
+use crate::flags::{Flag, FlagType};
+use crate::global::Settings;
+
+pub(crate) const TIME: Flag =
+    Flag::new("time", FlagType::String, "like --rev, by time: 10m (ago), 15:04 or a timestamp");
+pub(crate) const FROM_TIME: Flag = Flag::new(
+    "from-time",
+    FlagType::String,
+    "like --from-rev, by time: 10m (ago), 15:04 or a timestamp",
+);
+pub(crate) const TO_TIME: Flag = Flag::new("to-time", FlagType::String, "like --to-rev, by time");
+
+/// The value of a time flag.
+#[derive(Clone, Copy)]
+pub(crate) struct TimeFlag {
+    time: PastTime,
+    /// The start of the flag's name: `from-`, `to-` or nothing.
+    side: &'static str,
+}
+
+/// What a map has for a time.
+pub(crate) struct TimeLookup {
+    pub(crate) revision: Result<i64, AmbiguousTime>,
+    second: i64,
+    now: i64,
+    side: &'static str,
+}
+
+/// Opens a cluster or a file, and returns the revision to read from it: the one at `time`, or else
+/// `revision`.
+pub(crate) fn open(
+    call: &Call,
+    settings: &Settings,
+    revision: i64,
+    time: Option<TimeFlag>,
+) -> Result<(Client, i64), Failure> {
+    let Some(offline) = &settings.offline else {
+        let client =
+            if settings == call.settings()? { call.client()? } else { call.client_with(settings)? };
+        let revision =
+            time.map_or(Ok(revision), |time| time.in_cluster(call, &client)?.report())?;
+        return Ok((client, revision));
+    };
+    let revision = match (time, offline.backups()?) {
+        (None, _) => revision,
+        (Some(time), Some(store)) => time.in_backups(call, &store)?.report()?,
+        (Some(time), None) => return Err(time.unsupported(&offline.name())),
+    };
+    Ok((offline.open(call.runtime()?, revision)?, revision))
+}
+
+/// The maps of all endpoints that respond, if there are several. They can fill each other's gaps.
+pub(crate) fn of_each_endpoint(
+    call: &Call,
+    client: &Client,
+) -> Result<Vec<TimesResponse>, Failure> {
+    let timeout = Some(call.settings()?.dial_timeout);
+    let endpoints = client.endpoints().iter().filter(|_| client.endpoints().len() > 1);
+    let requests =
+        endpoints.map(async |it| client.at(it)?.with_timeout(timeout).revision_times().await);
+    Ok(call.wait(join_all(requests))?.into_iter().flatten().flatten().collect())
+}
+
+/// A Unix time in the local zone, in a form that the time flags accept.
+pub(crate) fn format(second: i64) -> String {
+    Timestamp::from_second(second).map_or_else(
+        |_| second.to_string(),
+        |time| time.display_with_offset(TimeZone::system().to_offset(time)).to_string(),
+    )
+}
+
+impl TimeFlag {
+    /// Parses the flag `--{side}time`, if it is set.
+    pub(crate) fn read(call: &Call, side: &'static str) -> Result<Option<Self>, Failure> {
+        let flag = format!("{side}time");
+        if !call.flags.given(&flag) {
+            return Ok(None);
+        }
+        if call.flags.given(&format!("{side}rev")) {
+            return Err(Failure::arguments(format!("pass --{side}rev or --{flag}, not both")));
+        }
+        let text = call.flags.string(&flag);
+        let invalid = |why| Failure::arguments(format!("--{flag} {text:?} {why}"));
+        Ok(Some(Self { time: PastTime::parse(text, &Zoned::now()).map_err(invalid)?, side }))
+    }
+
+    /// Looks the time up at one member, and at the other endpoints if that one has no samples of it.
+    pub(crate) fn in_cluster(self, call: &Call, client: &Client) -> Result<TimeLookup, Failure> {
+        let look_up = |response: TimesResponse| {
+            let lookup = self.in_map(&TimeMap::decode(&response.time_map), response.now_seconds);
+            let skew_s = (Timestamp::now().as_second() - lookup.now).abs();
+            (lookup, skew_s)
+        };
+        let mut found = call.answer(client.revision_times())?.map(look_up);
+        if let (Some((_, skew_s)), PastTime::At(_)) = (&found, self.time)
+            && *skew_s > TOLERANCE_S
+        {
+            eprintln!("Warning: times follow the member's clock, which is {skew_s}s off this one");
+        }
+        if found.as_ref().is_none_or(|it| it.0.revision.is_err()) {
+            let mut others = of_each_endpoint(call, client)?.into_iter().map(look_up);
+            found = others.find(|it| it.0.revision.is_ok()).or(found);
+        }
+        found.map(|it| it.0).ok_or_else(|| self.unsupported("this server"))
+    }
+
+    /// Looks the time up in the manifests of backups.
+    pub(crate) fn in_backups(self, call: &Call, store: &Store) -> Result<TimeLookup, Failure> {
+        let map = call.wait(backup::times(store))??;
+        if map.last().is_none() {
+            call.wait(backup::select(store, backup::RestorePoint::Newest))??;
+            return Err(self.unsupported("this backup target"));
+        }
+        Ok(self.in_map(&map, Timestamp::now().as_second()))
+    }
+
+    fn in_map(self, map: &TimeMap, now: i64) -> TimeLookup {
+        let (second, revision) = match self.time {
+            PastTime::Ago(seconds) => (now - seconds, map.revision_counted_back(now - seconds)),
+            PastTime::At(second) => (second, map.revision_at(second)),
+        };
+        TimeLookup { revision, second, now, side: self.side }
+    }
+
+    fn unsupported(self, source: &str) -> Failure {
+        Failure::feature(format!(
+            "{source} has no times of revisions; pass --{}rev (only a running etcdd newer than \
+             0.1.3 and its backups have times)",
+            self.side
+        ))
+    }
+}
+
+impl TimeLookup {
+    /// Prints and returns the revision, or fails with the candidates.
+    pub(crate) fn report(self) -> Result<i64, Failure> {
+        let time = format(self.second);
+        let AmbiguousTime { cause, nearest } = match self.revision {
+            Ok(revision) => {
+                eprintln!("Using revision {revision} for {time}");
+                return Ok(revision);
+            }
+            Err(ambiguous) => ambiguous,
+        };
+        let why = match cause {
+            Ambiguity::BeforeStart => "is before the first recorded time",
+            Ambiguity::AfterEnd if self.second > self.now => "is in the future",
+            Ambiguity::AfterEnd => "is after the last recorded time",
+            Ambiguity::Gap => "is ambiguous, because keys changed while no times were recorded",
+            Ambiguity::ClockJump => "is ambiguous, because the member's clock has jumped",
+        };
+        let mut message = format!("{time} {why}; the nearest revisions are:");
+        for sample in nearest {
+            write!(
+                message,
+                "\n  --{}rev {}  ({})",
+                self.side,
+                sample.revision,
+                format(sample.second)
+            )?;
+        }
+        Err(Failure::new(Exit::Error, message))
+    }
+}

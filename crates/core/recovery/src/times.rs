@@ -1,0 +1,266 @@
+//! The map from wall-clock time to revision.
+//!
+//! A member samples its revision at the start of each second in which it is known to be up to date.
+//! Revisions never decrease along the map. Times do if the clock was set back.
+//!
+//! The map has one encoding in memory, on disk, in responses and in backups. A sample is two
+//! varints with its distance from the previous sample, and a 16-bit checksum of its absolute
+//! values. So a file only needs appends, and a damaged one is valid up to the damage.
+
+use alloc::vec::Vec;
+use core::iter;
+use core::ops::RangeInclusive;
+
+use prost::encoding::{decode_varint, encode_varint};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The size limit. It holds a day with writes in every second. Idle time takes no space.
+pub const BYTES_MAX: usize = 512 << 10;
+
+/// Samples that are further apart leave a gap. This tolerates one missed sample.
+pub const TOLERANCE_S: i64 = 2;
+
+/// Valid times. They end before the year 9999, so every date library can print them.
+const SECONDS: RangeInclusive<i64> = 0..=250_000_000_000;
+
+/// The revision at the start of a second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TimeSample {
+    /// Unix time.
+    pub second: i64,
+    /// The newest revision at that time.
+    pub revision: i64,
+    /// Whether the clock has jumped since the previous sample.
+    pub follows_jump: bool,
+}
+
+/// A bounded sequence of samples. When it is full, it forgets the oldest ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TimeMap {
+    encoded: Vec<u8>,
+    last_encoded: Option<TimeSample>,
+    /// The end of the current period without writes. It is encoded when the period ends.
+    idle: Option<TimeSample>,
+}
+
+/// A time that does not select one revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AmbiguousTime {
+    /// Why it does not.
+    pub cause: Ambiguity,
+    /// The candidates, oldest revision first.
+    pub nearest: Vec<TimeSample>,
+}
+
+/// Why a time does not select one revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ambiguity {
+    /// The map starts later, or is empty.
+    BeforeStart,
+    /// The map ends earlier.
+    AfterEnd,
+    /// Keys changed while no samples were taken.
+    Gap,
+    /// The clock has skipped or repeated the time, or has jumped since.
+    ClockJump,
+}
+
+/// A decoded map, for finding the times of many revisions.
+#[derive(Debug)]
+pub struct RevisionTimes(Vec<TimeSample>);
+
+impl TimeSample {
+    /// A sample that follows no jump.
+    #[must_use]
+    pub fn new(second: i64, revision: i64) -> Self {
+        Self { second, revision, follows_jump: false }
+    }
+
+    fn checksum(self) -> [u8; 2] {
+        let fields = [self.second, self.revision, self.follows_jump.into()].map(i64::to_le_bytes);
+        (xxh3_64(fields.as_flattened()) as u16).to_le_bytes()
+    }
+
+    /// Decodes the sample after this one. After a jump, the time is absolute.
+    fn decode_next(self, bytes: &mut &[u8]) -> Option<Self> {
+        let (time, writes) = (decode_varint(bytes).ok()?, decode_varint(bytes).ok()?);
+        let follows_jump = time & 1 == 1;
+        let second = if follows_jump { 0 } else { self.second }.checked_add_unsigned(time >> 1)?;
+        let next =
+            Self { second, revision: self.revision.checked_add_unsigned(writes)?, follows_jump };
+        (bytes.split_off(..2)? == next.checksum() && SECONDS.contains(&second)).then_some(next)
+    }
+}
+
+impl TimeMap {
+    /// Decodes a map up to its first damaged sample.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Self {
+        decode(bytes).collect()
+    }
+
+    /// The encoding. It lacks the end of an idle period until [`flush`](Self::flush) is called.
+    /// It only grows at its end while the first sample stays the same.
+    #[must_use]
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.encoded
+    }
+
+    /// All samples, in the order in which they were taken.
+    pub fn samples(&self) -> impl Iterator<Item = TimeSample> {
+        decode(&self.encoded).chain(self.idle)
+    }
+
+    /// The newest sample.
+    #[must_use]
+    pub fn last(&self) -> Option<TimeSample> {
+        self.idle.or(self.last_encoded)
+    }
+
+    /// Adds a sample. A lower revision belongs to another history, so it empties the map.
+    pub fn record(&mut self, sample: TimeSample) {
+        self.append(sample);
+        if self.encoded.len() > BYTES_MAX {
+            *self = self.samples().skip(self.samples().count() / 8).collect();
+        }
+    }
+
+    /// Encodes the end of the current idle period.
+    pub fn flush(&mut self) {
+        if let Some(idle) = self.idle.take() {
+            self.encode(idle);
+        }
+    }
+
+    /// The part with these revisions, and one sample on each side.
+    #[must_use]
+    pub fn slice(&self, revisions: RangeInclusive<i64>) -> Self {
+        let before = self.samples().take_while(|it| it.revision < *revisions.start()).count();
+        let end = self.samples().take_while(|it| it.revision <= *revisions.end()).count();
+        self.samples().take(end + 1).skip(before.saturating_sub(1)).collect()
+    }
+
+    /// Appends what a later map of the same history adds. The size limit does not apply.
+    pub fn join(&mut self, later: &Self) {
+        let end = self.last().map(|last| (last.revision, last.second));
+        for sample in later.samples().skip_while(|it| Some((it.revision, it.second)) <= end) {
+            self.append(sample);
+        }
+    }
+
+    /// The revision at the start of a second.
+    ///
+    /// # Errors
+    ///
+    /// When the map does not have exactly one revision for that time.
+    pub fn revision_at(&self, second: i64) -> Result<i64, AmbiguousTime> {
+        let (mut nearest, mut skipped, mut matches) = (Vec::new(), Vec::new(), 0);
+        for (before, after) in self.samples().zip(self.samples().skip(1)) {
+            if !(before.second..after.second).contains(&second) && second != before.second {
+                continue;
+            }
+            if after.follows_jump && second != before.second {
+                skipped.extend([before, after]);
+                continue;
+            }
+            matches += 1;
+            nearest.push(before);
+            if after.second - before.second > TOLERANCE_S && second != before.second {
+                nearest.push(after);
+            }
+        }
+        nearest.dedup_by_key(|sample| sample.revision);
+        let (cause, nearest) = match (&nearest[..], self.last()) {
+            ([only], _) => return Ok(only.revision),
+            ([_, _], _) if matches == 1 => (Ambiguity::Gap, nearest),
+            ([_, ..], _) => (Ambiguity::ClockJump, nearest),
+            _ if !skipped.is_empty() => (Ambiguity::ClockJump, skipped),
+            (_, Some(last)) if second >= last.second => (Ambiguity::AfterEnd, [last].into()),
+            _ => (Ambiguity::BeforeStart, self.samples().take(1).collect()),
+        };
+        Err(AmbiguousTime { cause, nearest })
+    }
+
+    /// Like [`revision_at`](Self::revision_at), for a time that was counted back from the present.
+    ///
+    /// # Errors
+    ///
+    /// Also when the clock has jumped since then, because the count is off by the jump.
+    pub fn revision_counted_back(&self, second: i64) -> Result<i64, AmbiguousTime> {
+        let Some((at, jump)) = self.samples().enumerate().filter(|it| it.1.follows_jump).last()
+        else {
+            return self.revision_at(second);
+        };
+        if second >= jump.second {
+            return Self::from_iter(self.samples().skip(at)).revision_at(second);
+        }
+        let mut nearest = match self.revision_at(second) {
+            Ok(revision) => [TimeSample::new(second, revision)].into(),
+            Err(ambiguous) => ambiguous.nearest,
+        };
+        nearest.push(jump);
+        nearest.dedup();
+        Err(AmbiguousTime { cause: Ambiguity::ClockJump, nearest })
+    }
+
+    fn append(&mut self, mut sample: TimeSample) {
+        if !SECONDS.contains(&sample.second) || sample.revision < 0 {
+            return;
+        }
+        let Some(last) = self.last().filter(|last| last.revision <= sample.revision) else {
+            *self = Self::default();
+            return self.encode(sample);
+        };
+        sample.follows_jump |= last.second - sample.second > TOLERANCE_S;
+        if !sample.follows_jump && sample.second <= last.second {
+            return;
+        }
+        if !sample.follows_jump && sample.revision == last.revision {
+            self.idle = Some(sample);
+        } else {
+            self.flush();
+            self.encode(sample);
+        }
+    }
+
+    fn encode(&mut self, sample: TimeSample) {
+        let last = self.last_encoded.replace(sample).unwrap_or_default();
+        let time = sample.second.abs_diff(if sample.follows_jump { 0 } else { last.second });
+        encode_varint(time << 1 | u64::from(sample.follows_jump), &mut self.encoded);
+        encode_varint(sample.revision.abs_diff(last.revision), &mut self.encoded);
+        self.encoded.extend(sample.checksum());
+    }
+}
+
+impl FromIterator<TimeSample> for TimeMap {
+    fn from_iter<I: IntoIterator<Item = TimeSample>>(samples: I) -> Self {
+        let mut map = Self::default();
+        samples.into_iter().for_each(|sample| map.append(sample));
+        map.flush();
+        map
+    }
+}
+
+impl RevisionTimes {
+    /// Decodes the samples of a map.
+    #[must_use]
+    pub fn new(map: &TimeMap) -> Self {
+        Self(map.samples().collect())
+    }
+
+    /// The second in which a revision was written, if that is known.
+    #[must_use]
+    pub fn second_of(&self, revision: i64) -> Option<i64> {
+        let at = self.0.partition_point(|sample| sample.revision < revision);
+        let (before, after) = (self.0.get(at.checked_sub(1)?)?, self.0.get(at)?);
+        (!after.follows_jump && after.second - before.second <= TOLERANCE_S)
+            .then_some(before.second)
+    }
+}
+
+fn decode(mut bytes: &[u8]) -> impl Iterator<Item = TimeSample> {
+    iter::successors(Some(TimeSample::default()), move |last| last.decode_next(&mut bytes)).skip(1)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,42 @@
+//! `etcdd.history.v1.History`: the times of revisions.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use proto::historypb::{TimesRequest, TimesResponse};
+use recovery::times::{TimeMap, TimeSample};
+use services::Caller;
+use tonic::Status;
+
+use crate::shared::Shared;
+
+/// The handler of the call.
+pub(crate) struct History {
+    pub(crate) shared: Shared,
+    pub(crate) times: Arc<Mutex<TimeMap>>,
+}
+
+impl History {
+    pub(crate) async fn revision_times(
+        &self,
+        caller: &Caller,
+        _: TimesRequest,
+    ) -> Result<TimesResponse, Status> {
+        if self.shared.has_user_limits() {
+            self.shared.count_call(caller).await?;
+        }
+        self.shared.linearize().await?;
+        let mut map = self.times.lock().clone();
+        let (header, now_seconds) = (self.shared.header(), Timestamp::now().as_second());
+        // This gives a time to the writes of the current second.
+        map.record(TimeSample::new(now_seconds + 1, header.revision));
+        map.flush();
+        let time_map = map.as_bytes().to_vec().into();
+        Ok(proto::message!(TimesResponse {
+            header: Some(header),
+            time_map: time_map,
+            now_seconds: now_seconds
+        }))
+    }
+}

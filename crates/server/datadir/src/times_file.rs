@@ -1,0 +1,73 @@
+//! `DIR/member/times`: a line with the timeline, and then the map from time to revision.
+//!
+//! The file is never synced, so that it cannot delay the Raft log. A power cut leaves a gap.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use recovery::Timeline;
+use recovery::times::{BYTES_MAX, TimeMap, TimeSample};
+
+use crate::directory::TIMES;
+
+/// The file with a member's [`TimeMap`].
+#[derive(Debug)]
+pub struct TimesFile {
+    path: PathBuf,
+    /// The timeline, the first sample and the length of the map that this value has saved.
+    saved: Option<(Timeline, Option<TimeSample>, usize)>,
+}
+
+impl TimesFile {
+    /// The file in this data directory. It need not exist.
+    #[must_use]
+    pub fn at(data_dir: &Path) -> Self {
+        Self { path: data_dir.join("member").join(TIMES), saved: None }
+    }
+
+    /// Reads the map, and the timeline to which it belongs.
+    ///
+    /// # Errors
+    ///
+    /// When the file exists but cannot be read, or its first line is damaged.
+    pub fn load(&self) -> io::Result<(Timeline, TimeMap)> {
+        let mut bytes = Vec::new();
+        if self.path.exists() {
+            File::open(&self.path)?.take(2 * BYTES_MAX as u64).read_to_end(&mut bytes)?;
+        }
+        let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
+        let timeline = String::from_utf8_lossy(parts.next().unwrap_or_default()).parse();
+        Ok((timeline.map_err(io::Error::other)?, TimeMap::decode(parts.next().unwrap_or_default())))
+    }
+
+    /// Whether [`save`](Self::save) has nothing to write.
+    #[must_use]
+    pub fn is_current(&self, timeline: &Timeline, map: &TimeMap) -> bool {
+        self.unsaved(timeline, map).is_some_and(<[u8]>::is_empty)
+    }
+
+    /// Appends the new samples, or replaces the file if older ones have changed.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error. The next call replaces the file.
+    pub fn save(&mut self, timeline: &Timeline, map: &TimeMap) -> io::Result<()> {
+        let unsaved = self.unsaved(timeline, map);
+        self.saved = None;
+        if let Some(bytes) = unsaved {
+            File::options().append(true).open(&self.path)?.write_all(bytes)?;
+        } else {
+            let temporary = self.path.with_added_extension("tmp");
+            fs::write(&temporary, [format!("{timeline}\n").as_bytes(), map.as_bytes()].concat())?;
+            fs::rename(temporary, &self.path)?;
+        }
+        self.saved = Some((timeline.clone(), map.samples().next(), map.as_bytes().len()));
+        Ok(())
+    }
+
+    fn unsaved<'a>(&self, timeline: &Timeline, map: &'a TimeMap) -> Option<&'a [u8]> {
+        let (saved, first, bytes) = self.saved.as_ref()?;
+        map.as_bytes().get(*bytes..).filter(|_| saved == timeline && *first == map.samples().next())
+    }
+}

@@ -1,0 +1,136 @@
+//! Keeps the member's map from time to revision.
+//!
+//! A partitioned or lagging member applies writes late, and would record wrong times for them. So a
+//! sample counts only if a linearizable read has succeeded in the second before it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use datadir::TimesFile;
+use host::Handle;
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use recovery::Timeline;
+use recovery::times::{TOLERANCE_S, TimeMap, TimeSample};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep_until, timeout_at};
+use tracing::warn;
+
+use crate::plan::Plan;
+
+/// Takes a sample each second until it is dropped.
+pub(crate) struct TimeSampler {
+    recorder: Arc<Recorder>,
+    task: JoinSet<()>,
+}
+
+struct Recorder {
+    handle: Handle,
+    map: Arc<Mutex<TimeMap>>,
+    /// The timeline of the samples.
+    timeline: Mutex<Timeline>,
+    /// The file, and whether its last write has failed. A member without durable data has none.
+    file: Option<Arc<tokio::sync::Mutex<(TimesFile, bool)>>>,
+}
+
+impl TimeSampler {
+    /// Loads the saved map. The member must have just caught up with its cluster.
+    pub(crate) fn start(handle: &Handle, plan: &Plan) -> Self {
+        let stores = &plan.chosen.stores;
+        let is_durable = stores.engine.is_durable() || stores.log.is_durable();
+        let file = is_durable.then(|| TimesFile::at(&plan.config.data_dir));
+        let saved = file.as_ref().map(TimesFile::load).transpose().unwrap_or_else(|error| {
+            warn!("error" = %error, "failed to read the times of earlier revisions");
+            None
+        });
+        let (timeline, map) = saved.unwrap_or_default();
+        *plan.times.lock() = map;
+        let recorder = Arc::new(Recorder {
+            handle: handle.clone(),
+            map: Arc::clone(&plan.times),
+            timeline: Mutex::new(timeline),
+            file: file.map(|file| Arc::new((file, false).into())),
+        });
+        recorder.record(recorder.sample(Timestamp::now().as_second()));
+        let mut task = JoinSet::new();
+        task.spawn(Arc::clone(&recorder).run());
+        Self { recorder, task }
+    }
+
+    /// Saves a last sample, so that the downtime is a gap only if the cluster changes meanwhile.
+    pub(crate) async fn stop(mut self) {
+        self.task.shutdown().await;
+        let (recorder, second) = (&self.recorder, Timestamp::now().as_second() + 1);
+        let last = recorder.map.lock().last();
+        if last.is_some_and(|last| second - last.second <= TOLERANCE_S) {
+            recorder.record(recorder.sample(second));
+        }
+        recorder.map.lock().flush();
+        if let Some(file) = &recorder.file {
+            // A write holds the lock until it is done.
+            drop(file.lock().await);
+            recorder.start_saving();
+            drop(file.lock().await);
+        }
+    }
+}
+
+impl Recorder {
+    async fn run(self: Arc<Self>) {
+        let (mut before, mut began, mut follows_jump) = (Timestamp::now(), Instant::now(), false);
+        loop {
+            self.start_saving();
+            let fraction = Duration::from_nanos(before.subsec_nanosecond().unsigned_abs().into());
+            let next_second = (began + (Duration::from_secs(1) - fraction)).into();
+            let is_current = timeout_at(next_second, self.handle.catch_up()).await.is_ok();
+            sleep_until(next_second).await;
+            let (now, ended) = (Timestamp::now(), Instant::now());
+            let elapsed_s = (ended - began).as_secs_f64();
+            let drift_s = now.duration_since(before).as_secs_f64() - elapsed_s;
+            // After a jump or a pause of the process, the read may be long past.
+            if drift_s.abs() > TOLERANCE_S as f64 {
+                follows_jump = true;
+            } else if is_current && elapsed_s < TOLERANCE_S as f64 {
+                self.record(TimeSample { follows_jump, ..self.sample(now.as_second()) });
+                follows_jump = false;
+            }
+            (before, began) = (now, ended);
+        }
+    }
+
+    fn sample(&self, second: i64) -> TimeSample {
+        TimeSample::new(second, self.handle.peek(|state| state.snapshot.revision().0))
+    }
+
+    /// Adds a sample. After a restore or a force, only the shared revisions keep their times.
+    fn record(&self, sample: TimeSample) {
+        let current = self.handle.peek(|state| Timeline::clone(state.timeline()));
+        let (mut timeline, mut map) = (self.timeline.lock(), self.map.lock());
+        if current.compare(&timeline).differs() {
+            let shared = current.fork_point(&timeline);
+            *map = map.samples().take_while(|it| Some(it.revision) <= shared).collect();
+        }
+        *timeline = current;
+        map.record(sample);
+    }
+
+    /// Saves new samples in the background, unless the disk is still busy with earlier ones.
+    fn start_saving(&self) {
+        let Some(mut guard) = self.file.clone().and_then(|it| it.try_lock_owned().ok()) else {
+            return;
+        };
+        let (timeline, map) = (self.timeline.lock(), self.map.lock());
+        if guard.0.is_current(&timeline, &map) {
+            return;
+        }
+        let (timeline, map) = (timeline.clone(), map.clone());
+        spawn_blocking(move || {
+            let (file, has_failed) = &mut *guard;
+            let saved = file.save(&timeline, &map);
+            if let (Err(error), false) = (&saved, *has_failed) {
+                warn!("error" = %error, "failed to save the times of revisions");
+            }
+            *has_failed = saved.is_err();
+        });
+    }
+}
