@@ -3,7 +3,7 @@
 use cmdline::complete;
 
 use crate::call::Call;
-use crate::commands::inspect::{diff, export, import, top, usage};
+use crate::commands::inspect::{diff, export, history, import, rollback, top, usage};
 use crate::commands::{
     auth, autopilot, backup, ca, check, concurrency, config, console, credentials, doctor,
     downgrade, endpoint, kv, lease, limits, maintenance, member, migrate, mirror, own, role,
@@ -25,9 +25,10 @@ pub(crate) static ROOT: Command = Command::group(
 )
 .shared(&FLAGS);
 
-static GROUPS: [(&str, &[Command]); 7] = [
+static GROUPS: [(&str, &[Command]); 8] = [
     ("Keys and leases:", &KEYS),
     ("Inspecting and copying keys:", &INSPECT),
+    ("Undoing mistakes:", &[history::COMMAND, rollback::COMMAND]),
     ("Cluster and members:", &CLUSTER),
     ("Locks and elections:", &CONCURRENCY),
     ("Authentication and RBAC:", &AUTH),
@@ -475,7 +476,8 @@ static AUTH: [Command; 4] = [
         "Issues, lists and revokes mTLS client certificates in a cluster from `etcdd init`.",
         &[("Commands:", &credentials::CERT)],
     ),
-    Command::group("role", "Manages roles and their permissions.", &[("Commands:", &ROLE)]),
+    Command::group("role", "Manages roles and their permissions.", &[("Commands:", &ROLE)])
+        .short("rol"),
     Command::group(
         "user",
         "Manages users, their passwords and their roles.",
@@ -608,7 +610,7 @@ static OWN: [Command; 8] = [
         "Keeps the quorum during an upgrade of the Helm chart. Its hooks run these commands.",
         &[("Commands:", &statefulset::COMMANDS)],
     ),
-    Command::help(),
+    Command::help().short("h"),
     Command::new(
         "make-mirror",
         "<destination>",
@@ -663,7 +665,7 @@ const fn if_console(run: Run) -> Run {
     if features::CONSOLE.is_on { run } else { |_: &Call| Err(features::CONSOLE.missing()) }
 }
 
-const fn if_inspect(run: Run) -> Run {
+pub(crate) const fn if_inspect(run: Run) -> Run {
     if features::INSPECT.is_on { run } else { |_: &Call| Err(features::INSPECT.missing()) }
 }
 

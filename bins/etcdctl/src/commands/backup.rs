@@ -190,7 +190,7 @@ fn describe(backup: &Manifest) -> String {
     format!("backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, {size}, {kind}")
 }
 
-fn with_identities(call: &Call, store: Store) -> Result<Store, Failure> {
+pub(super) fn with_identities(call: &Call, store: Store) -> Result<Store, Failure> {
     Ok(match call.flags.string(IDENTITY.name) {
         "" => store,
         file => store.with_identities(Identities::read(file.as_ref()).map_err(Failure::arguments)?),

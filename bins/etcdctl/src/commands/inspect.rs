@@ -2,7 +2,9 @@
 
 pub(crate) mod diff;
 pub(crate) mod export;
+pub(crate) mod history;
 pub(crate) mod import;
+pub(crate) mod rollback;
 pub(crate) mod top;
 pub(crate) mod usage;
 

@@ -16,6 +16,7 @@
 //!
 //! - All pages of a read come from one revision.
 //! - An import checks its whole input before its first write.
+//! - A rollback writes only keys that are still as its plan found them.
 //! - A check writes only below a prefix that had no keys.
 //!
 //! # What it does not know
@@ -43,5 +44,8 @@ pub mod mirror;
 mod page;
 #[cfg(feature = "probe")]
 pub mod probe;
-#[cfg(any(feature = "doctor", feature = "migrate"))]
+#[cfg(any(feature = "inspect", feature = "migrate"))]
 mod shell;
+
+#[cfg(feature = "inspect")]
+pub use shell::command_line;

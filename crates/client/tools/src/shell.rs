@@ -16,6 +16,17 @@ pub(crate) fn addressed(text: &str, flags: &[String]) -> String {
     addressed_in(text, flags, &|variable| env::var_os(variable).is_some())
 }
 
+/// An `etcdctl` command for a shell, with the flags that reach its cluster. It contains no control
+/// characters.
+#[cfg(feature = "inspect")]
+pub fn command_line(flags: &[String], arguments: &[&[u8]]) -> String {
+    let word = |bytes: &&[u8]| match str::from_utf8(bytes) {
+        Ok(text) if bytes.iter().all(|byte| (b' '..=b'~').contains(byte)) => quoted(text),
+        _ => format!("$'{}'", bytes.escape_ascii()),
+    };
+    addressed("etcdctl ", flags) + &arguments.iter().map(word).collect::<Vec<_>>().join(" ")
+}
+
 /// `etcdctl` refuses a flag beside its variable. So the variable with endpoints is removed, and
 /// other variables stay in place of their flags.
 fn addressed_in(text: &str, flags: &[String], is_set: &dyn Fn(&str) -> bool) -> String {

@@ -1,8 +1,10 @@
 //! A watch with a stream of its own, for reading a long history with little memory.
 
-use futures_util::stream;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use services::Messages;
 use tonic::Status;
 
@@ -40,12 +42,40 @@ impl Client {
     ///
     /// When a member rejects the watch, or when no member is reachable.
     pub async fn watch_fragments(&self, watch: Watch) -> Result<Fragments, Error> {
+        self.open_fragments(watch, None).await
+    }
+
+    /// Like [`watch_fragments`](Self::watch_fragments), and requests progress at this interval. A
+    /// response without events means that the watch has delivered all changes up to its revision.
+    ///
+    /// # Errors
+    ///
+    /// As [`watch_fragments`](Self::watch_fragments).
+    pub async fn watch_fragments_with_progress(
+        &self,
+        watch: Watch,
+        every: Duration,
+    ) -> Result<Fragments, Error> {
+        self.open_fragments(watch, Some(every)).await
+    }
+
+    async fn open_fragments(
+        &self,
+        watch: Watch,
+        progress_every: Option<Duration>,
+    ) -> Result<Fragments, Error> {
         let create = RequestUnion::CreateRequest(WatchCreateRequest { fragment: true, ..watch.0 });
         let request = WatchRequest { request_union: Some(create) };
         let client = self.with_timeout(None);
         let answers = client.call(request, |link, caller, request| async move {
+            let progress = stream::unfold((), move |()| async move {
+                tokio::time::sleep(progress_every?).await;
+                let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+                Some((Ok(WatchRequest { request_union }), ()))
+            });
             // A watch continues after the last request of its stream.
-            let requests: Messages<WatchRequest> = Box::pin(stream::iter([Ok(request)]));
+            let requests: Messages<WatchRequest> =
+                Box::pin(stream::iter([Ok(request)]).chain(progress.fuse()));
             let mut answers = Incoming::new(link.services.watch.watch(&caller, requests).await?);
             match answers.message().await? {
                 // As a status, the rejection of an expired token causes a retry with a new one.

@@ -25,6 +25,29 @@ pub struct View {
     pub(super) is_current: bool,
     /// Whether the server finds no keys in a range without an end, as kine does.
     needs_end: bool,
+    pub(super) scope: KeyScope,
+    pub(super) cluster_id: u64,
+}
+
+/// Which keys a name selects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyScope {
+    /// All keys that start with it.
+    #[default]
+    Prefix,
+    /// Only the key with exactly that name.
+    Exact,
+}
+
+impl KeyScope {
+    /// The selected keys, from `start` on.
+    pub(super) fn keys(self, name: &Bytes, start: &Bytes) -> Keys {
+        match self {
+            Self::Prefix => rest(name, start),
+            Self::Exact => Keys::one(name.clone()),
+        }
+    }
 }
 
 /// A position among the keys with a prefix.
@@ -71,8 +94,25 @@ impl View {
         prefix: &Bytes,
         revision: i64,
     ) -> Result<Self, ReadError> {
-        let mut view = Self { client, name, revision, is_current: revision == 0, needs_end: false };
-        let header = view.get(Get::new(rest(prefix, prefix)).count_only()).await?.header;
+        Self::open_scoped(client, name, (KeyScope::Prefix, prefix), revision).await
+    }
+
+    /// Like [`open`](Self::open). The scope applies to each prefix that is read from the view.
+    ///
+    /// # Errors
+    ///
+    /// As [`open`](Self::open).
+    pub async fn open_scoped(
+        client: Client,
+        name: String,
+        (scope, prefix): (KeyScope, &Bytes),
+        revision: i64,
+    ) -> Result<Self, ReadError> {
+        let is_current = revision == 0;
+        let mut view =
+            Self { client, name, revision, is_current, needs_end: false, scope, cluster_id: 0 };
+        let header = view.get(Get::new(scope.keys(prefix, prefix)).count_only()).await?.header;
+        view.cluster_id = header.unwrap_or_default().cluster_id;
         if revision == 0 {
             view.revision = header.unwrap_or_default().revision;
         }
@@ -85,6 +125,17 @@ impl View {
     /// The revision of all reads.
     pub fn revision(&self) -> i64 {
         self.revision
+    }
+
+    /// The same source at another revision.
+    pub(super) fn at(&self, revision: i64) -> Self {
+        Self {
+            client: self.client.clone(),
+            name: self.name.clone(),
+            revision,
+            is_current: false,
+            ..*self
+        }
     }
 
     pub(super) async fn get(&self, get: Get) -> Result<RangeResponse, ReadError> {
@@ -104,7 +155,11 @@ impl Cursor<'_> {
     pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, ReadError> {
         if let Some(start) = self.start.take_if(|_| self.page.is_empty()) {
             let is_open = self.prefix.is_empty() && self.view.needs_end;
-            let keys = if is_open { up_to_text_end(&start) } else { rest(&self.prefix, &start) };
+            let keys = if is_open {
+                up_to_text_end(&start)
+            } else {
+                self.view.scope.keys(&self.prefix, &start)
+            };
             let get = Get::new(keys).limit(self.page_keys as i64);
             let RangeResponse { kvs, more, .. } = self.view.get(get).await?;
             let last = kvs.last().filter(|_| more);

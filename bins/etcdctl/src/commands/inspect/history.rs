@@ -1,0 +1,162 @@
+//! `history`: the past changes of a key or a prefix.
+
+use bytes::Bytes;
+use client::Client;
+use go::format_size;
+use proto::mvccpb::KeyValue;
+use recovery::times::{Ambiguity, RevisionTimes, TimeMap};
+use tools::inspect::{Cell, History, HistoryItem, KeyScope, View, describe, escape};
+
+use super::{number, read};
+use crate::call::Call;
+use crate::command::Command;
+use crate::commands::report::Report;
+use crate::failure::Failure;
+use crate::flags::{Flag, FlagType};
+use crate::times::{self, TimeFlag};
+use crate::tree::if_inspect;
+
+pub(crate) const COMMAND: Command<Call> = Command::new(
+    "history",
+    "<key>",
+    "Lists the changes of a key or a prefix, including deletions, oldest first.\n\n\
+     Each line has the revision and the time of a change. The time is - if it is unknown, as it\n\
+     always is with etcd. To undo a change, roll back to the revision before it.",
+    if_inspect(history),
+)
+.examples(&["etcdctl history /app/color --values", "etcdctl history /app/ --prefix --from-time 1h"])
+.flags(&FLAGS);
+
+static FLAGS: [Flag; 6] = [
+    Flag::new("from-rev", FlagType::Int, "first revision to list; 0 means the oldest one"),
+    times::FROM_TIME,
+    Flag::new("prefix", FlagType::Bool, "list the changes of all keys that start with <key>"),
+    Flag::new("to-rev", FlagType::Int, "last revision to list; 0 means the current one"),
+    times::TO_TIME,
+    Flag::new("values", FlagType::Bool, "also print the values"),
+];
+
+const COLUMNS: [&str; 9] =
+    ["revision", "time", "change", "key", "version", "bytes", "lease", "object", "value"];
+
+/// Prints changes with their times.
+struct Listing {
+    report: Report<9>,
+    /// The maps of the members. etcd has none.
+    times: Vec<RevisionTimes>,
+    shows_values: bool,
+    is_empty: bool,
+}
+
+fn history(call: &Call) -> Result<(), Failure> {
+    let [key] = call.exactly("history expects one argument <key>")?;
+    let scope = if call.flags.bool("prefix") { KeyScope::Prefix } else { KeyScope::Exact };
+    let (from, to) =
+        (number(call, "from-rev", 0..=i64::MAX)?, number(call, "to-rev", 0..=i64::MAX)?);
+    let (from_time, to_time) = (TimeFlag::read(call, "from-")?, TimeFlag::read(call, "to-")?);
+    let (key, report) = (Bytes::from(key.clone()), Report::new(call, COLUMNS)?);
+    let (client, to) = times::open(call, call.settings()?, to, to_time)?;
+    let from = from_time.map_or(Ok(from), |time| first_since(call, &client, time))?;
+    let view = read(
+        call,
+        View::open_scoped(client.clone(), call.settings()?.source_name(), (scope, &key), to),
+    )?;
+    if from > view.revision() + 1 {
+        let end = view.revision();
+        return Err(Failure::arguments(format!(
+            "the start, revision {from}, is after the end, revision {end}"
+        )));
+    }
+    let maps = call
+        .answer(client.revision_times())?
+        .into_iter()
+        .chain(times::of_each_endpoint(call, &client)?);
+    let times = maps.map(|it| RevisionTimes::new(&TimeMap::decode(&it.time_map))).collect();
+    let mut listing =
+        Listing { report, times, shows_values: call.flags.bool("values"), is_empty: true };
+    let listed = call.wait(History::new(&view, &key, from).list(|item| listing.show(item)))?;
+    listing.report.finish()?;
+    if listing.is_empty && listed.is_ok() {
+        eprintln!("No changes found up to revision {}", view.revision());
+    }
+    listed
+}
+
+/// The first revision that was written at or after a time.
+fn first_since(call: &Call, client: &Client, time: TimeFlag) -> Result<i64, Failure> {
+    let lookup = time.in_cluster(call, client)?;
+    if lookup.revision.as_ref().is_err_and(|it| it.cause == Ambiguity::BeforeStart) {
+        eprintln!("--from-time is before the first recorded time, so all changes are listed");
+        return Ok(0);
+    }
+    Ok(lookup.report()? + 1)
+}
+
+impl Listing {
+    fn show(&mut self, item: HistoryItem) -> Result<(), Failure> {
+        match item {
+            HistoryItem::Put(record) if record.version == 1 => self.row("created", &record)?,
+            HistoryItem::Put(record) => self.row("updated", &record)?,
+            HistoryItem::Delete(record) => self.row("deleted", &record)?,
+            HistoryItem::Compacted(revision) => eprintln!(
+                "The history before revision {revision}{} is compacted; only the versions that \
+                 were current then are left",
+                self.time(revision).map(|time| format!(" ({time})")).unwrap_or_default()
+            ),
+            HistoryItem::UnconfirmedEnd(version) => {
+                eprintln!(
+                    "Warning: etcd {} cannot confirm that this list is complete",
+                    escape(version.as_bytes())
+                );
+            }
+            other => unreachable!("etcdctl is built with this library, but lacks {other:?}"),
+        }
+        Ok(())
+    }
+
+    fn time(&self, revision: i64) -> Option<String> {
+        self.times.iter().find_map(|times| times.second_of(revision)).map(times::format)
+    }
+
+    fn row(&mut self, change: &str, record: &KeyValue) -> Result<(), Failure> {
+        self.is_empty = false;
+        let KeyValue { key, value, mod_revision: revision, version, lease, .. } = record;
+        let (time, object, exists) = (self.time(*revision), describe(value), *version > 0);
+        let lease = (*lease != 0).then(|| format!("{lease:016x}"));
+        let shown_value = (exists && self.shows_values).then_some(&value[..]);
+
+        let mut simple = format!(
+            "{revision}  {}  {change}  {}",
+            time.as_deref().unwrap_or("-"),
+            self.report.key(key)
+        );
+        simple.extend(object.iter().map(|object| format!("  ({})", escape(object.as_bytes()))));
+        if exists {
+            let lease = lease.as_ref().map(|id| format!(", lease {id}")).unwrap_or_default();
+            simple += &format!("  [{}{lease}]", format_size(value.len() as u64));
+        }
+        let lines = shown_value.into_iter().flat_map(|value| self.report.value(value));
+        simple.extend(lines.map(|line| format!("\n    {line}")));
+
+        let [time, lease, object] =
+            [&time, &lease, &object].map(|text| text.as_deref().map_or(Cell::Absent, Cell::Text));
+        let [version, bytes] = [version.unsigned_abs(), value.len() as u64]
+            .map(|number| if exists { Cell::Number(number) } else { Cell::Absent });
+        let (revision, value) =
+            (Cell::Number(revision.unsigned_abs()), shown_value.map_or(Cell::Absent, Cell::Bytes));
+        self.report.row(
+            &simple,
+            [
+                revision,
+                time,
+                Cell::Text(change),
+                Cell::Bytes(key),
+                version,
+                bytes,
+                lease,
+                object,
+                value,
+            ],
+        )
+    }
+}

@@ -1,0 +1,225 @@
+//! `rollback`: returns prefixes to an earlier revision.
+
+mod output;
+mod planning;
+
+use std::io::stdin;
+use std::num::NonZero;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{self, Path, PathBuf};
+
+use tools::inspect::rollback::{Plan, RollbackError};
+
+use self::output::{Output, Tally};
+use super::{explained, number, unread};
+use crate::call::{Call, no_answer};
+use crate::command::Command;
+use crate::commands::backup::S3_FLAGS;
+use crate::failure::{Exit, Failure};
+use crate::flags::{Flag, FlagType};
+use crate::tree::if_inspect;
+use crate::{offline, times};
+
+pub(crate) const COMMAND: Command<Call> = Command::new(
+    "rollback",
+    "<prefix>...",
+    "Returns prefixes to an earlier revision or time, while the cluster runs.\n\n\
+     It restores deleted keys, reverts changed ones and deletes newer ones, with ordinary writes.\n\
+     It shows its plan and asks first. Leased keys are left alone. So are keys that change after\n\
+     the plan, and the exit code is then 1.",
+    if_inspect(rollback),
+)
+.examples(&[
+    "etcdctl rollback /app/ --time 10m",
+    "etcdctl rollback /app/ /config/ --rev 1200 --deleted-only --dry-run",
+    "etcdctl rollback /app/ --time 14:05 --from-backup /mnt/backups/etcdd",
+])
+.flags(&FLAGS)
+.shared(&S3_FLAGS);
+
+static FLAGS: [Flag; 15] = [
+    Flag::new("all", FlagType::Bool, "roll back the whole keyspace"),
+    Flag::new("deleted-only", FlagType::Bool, "restore deleted keys, and change no existing key"),
+    Flag::new("dry-run", FlagType::Bool, "list the whole plan, and change no key"),
+    Flag::new("exact", FlagType::Bool, "treat the arguments as keys, not as prefixes"),
+    Flag::new(
+        "from-backup",
+        FlagType::String,
+        "read the old keys from a backup directory or bucket",
+    ),
+    Flag::new("from-snapshot", FlagType::String, "read the old keys from a snapshot file"),
+    offline::IDENTITY,
+    Flag::new("include-leased", FlagType::Bool, "also change keys that have or had a lease"),
+    Flag::new("max-txn-ops", FlagType::Int, "maximum number of keys in a transaction")
+        .default("128"),
+    Flag::new("plan-file", FlagType::String, "save the plan to this new file, also in a dry run"),
+    Flag::new("resume", FlagType::String, "apply the rest of the plan in this file"),
+    Flag::new("rev", FlagType::Int, "revision to return to"),
+    times::TIME,
+    Flag::new("undo", FlagType::String, "undo the plan in this file"),
+    Flag::new("yes", FlagType::Bool, "do not ask for confirmation").short('y'),
+];
+
+fn rollback(call: &Call) -> Result<(), Failure> {
+    let txn_ops_max =
+        NonZero::new(number(call, "max-txn-ops", 1..=i64::MAX)?).expect("it is positive");
+    let (resumed, wanted) =
+        (text_flag(call, "resume")?, text_flag(call, "plan-file")?.map(Path::new));
+    if let Some(path) = wanted.filter(|path| path.symlink_metadata().is_ok()) {
+        return Err(Failure::arguments(format!(
+            "{path:?} exists; to apply that plan, pass --resume"
+        )));
+    }
+    let mut output = Output::new(call)?;
+    let mut plan = planning::plan(call)?;
+    output.plan(&mut plan)?;
+    if plan.writes() == 0 {
+        eprintln!("Nothing to roll back");
+        return Ok(());
+    }
+    let is_atomic = plan.is_atomic(txn_ops_max);
+    eprintln!(
+        "{}",
+        match is_atomic {
+            true => "These writes are atomic: they fit one transaction",
+            false => "These writes are not atomic: clients will see them in several transactions",
+        }
+    );
+    if call.flags.bool("dry-run") {
+        if wanted.is_some() {
+            let file = save(&mut plan, wanted)?;
+            eprintln!("To apply this plan: {}", file_command(call, "--resume", &file)?);
+        }
+        eprintln!("Dry run: no key was changed");
+        return Ok(());
+    }
+    confirm(call)?;
+    let file = match resumed {
+        Some(path) => Some(path::absolute(path)?),
+        None if is_atomic && wanted.is_none() && !call.flags.given("undo") => None,
+        None => Some(save(&mut plan, wanted)?),
+    };
+    if let Some(file) = file.as_ref().filter(|_| !is_atomic) {
+        eprintln!(
+            "If this is interrupted, continue with: {}",
+            file_command(call, "--resume", file)?
+        );
+    }
+    let (client, mut tally) = (call.client()?, Tally::new(plan.writes()));
+    let applied = call.wait(async {
+        let mut rollback = plan.apply(&client, txn_ops_max).map_err(failure_of)?;
+        while let Some(batch) = rollback.next().await.map_err(failure_of)? {
+            output.batch(batch, &mut tally)?;
+        }
+        Ok(())
+    })?;
+    conclude(call, applied, &tally, file.as_deref())
+}
+
+/// Prints the result, and the commands that undo and continue it.
+fn conclude(
+    call: &Call,
+    applied: Result<(), Failure>,
+    tally: &Tally,
+    file: Option<&Path>,
+) -> Result<(), Failure> {
+    eprintln!("{}: {tally}", if applied.is_ok() { "Rolled back" } else { "Stopped" });
+    match (file, tally.revision) {
+        (Some(file), _) => eprintln!("To undo: {}", file_command(call, "--undo", file)?),
+        (None, Some(revision)) => eprintln!("To undo: {}", revision_command(call, revision - 1)?),
+        (None, None) => {}
+    }
+    if let Err(failure) = applied {
+        if let Some(file) = file {
+            eprintln!("To continue: {}", file_command(call, "--resume", file)?);
+        }
+        return Err(failure);
+    }
+    match tally.left_alone {
+        0 => Ok(()),
+        keys => Err(Failure::new(Exit::Error, format!("keys that were not rolled back: {keys}"))),
+    }
+}
+
+fn confirm(call: &Call) -> Result<(), Failure> {
+    if call.flags.bool("yes") {
+        return Ok(());
+    }
+    eprint!("Change these keys at {}? [y/N] ", call.settings()?.source_name());
+    let mut reply = String::new();
+    stdin().read_line(&mut reply)?;
+    match reply.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new(
+            Exit::Error,
+            "not confirmed, so no key was changed; in a script, pass --yes",
+        )),
+    }
+}
+
+/// Saves the plan, by default under an unused name in the current directory.
+fn save(plan: &mut Plan, wanted: Option<&Path>) -> Result<PathBuf, Failure> {
+    let mut names =
+        (1_u64..).map(|at| PathBuf::from(format!("rollback-{}-{at}.plan", plan.revision())));
+    let path =
+        wanted.map(Path::to_owned).or_else(|| names.find(|it| it.symlink_metadata().is_err()));
+    let path = path::absolute(path.expect("some name is unused"))?;
+    let saved =
+        plan.save(&path).and_then(|()| Ok(home::sync_names(path.parent().unwrap_or(&path))?));
+    let what = format!("no key was changed; pass a --plan-file other than {path:?}");
+    saved.map_err(|error| explained(&what, failure_of(error)))?;
+    eprintln!("Saved the plan, which contains the values, to {path:?}");
+    Ok(path)
+}
+
+fn file_command(call: &Call, flag: &str, file: &Path) -> Result<String, Failure> {
+    command(call, &[flag.as_bytes(), file.as_os_str().as_bytes()])
+}
+
+/// The command that returns the same prefixes to another revision.
+fn revision_command(call: &Call, revision: i64) -> Result<String, Failure> {
+    let revision = format!("--rev={revision}");
+    let flags =
+        ["--all", "--exact", "--include-leased"].into_iter().filter(|it| call.flags.bool(&it[2..]));
+    let separator = call.arguments().iter().any(|it| it.starts_with(b"-")).then_some("--");
+    let words = [&revision[..]].into_iter().chain(flags).chain(separator).map(str::as_bytes);
+    command(call, &Vec::from_iter(words.chain(call.arguments().iter().map(Vec::as_slice))))
+}
+
+fn command(call: &Call, words: &[&[u8]]) -> Result<String, Failure> {
+    let limits = ["max-request-bytes", "max-txn-ops"].into_iter().filter(|it| call.flags.given(it));
+    let limits: Vec<_> = limits.map(|name| format!("--{name}={}", call.flags.int(name))).collect();
+    let limits: Vec<_> = limits.iter().map(String::as_bytes).collect();
+    Ok(tools::command_line(
+        &call.settings()?.shown_flags(),
+        &[&[&b"rollback"[..]], &limits[..], words].concat(),
+    ))
+}
+
+/// The value of a flag, if it is set. An empty one usually comes from an unset shell variable.
+fn text_flag<'a>(call: &'a Call, flag: &str) -> Result<Option<&'a str>, Failure> {
+    match call.flags.given(flag).then(|| call.flags.string(flag)) {
+        Some("") => Err(Failure::arguments(format!("empty string is passed to --{flag} option"))),
+        value => Ok(value),
+    }
+}
+
+fn failure_of(error: RollbackError) -> Failure {
+    match error {
+        RollbackError::Read(error) => unread(error),
+        RollbackError::Request(error @ client::Error::Refused { code, .. })
+            if !matches!(code, client::Code::Unavailable | client::Code::DeadlineExceeded) =>
+        {
+            no_answer(error)
+        }
+        RollbackError::Request(error) => explained(
+            "the result of the last request is unknown, and it is safe to retry",
+            no_answer(error),
+        ),
+        RollbackError::NotAtomic(_) => {
+            Failure::new(Exit::Error, format!("{error}; lower --max-txn-ops to use several"))
+        }
+        RollbackError::File(_) => Failure::new(Exit::Io, error.to_string()),
+        error => error.into(),
+    }
+}

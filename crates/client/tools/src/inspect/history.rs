@@ -1,0 +1,166 @@
+//! The past changes of keys. Only a watch reports deletions, so this replays one.
+
+use std::time::Duration;
+use std::vec;
+
+use bytes::Bytes;
+use client::{Error, Fragments, Watch};
+use proto::mvccpb::event::EventType;
+use proto::mvccpb::{Event, KeyValue};
+use tokio::time::timeout;
+
+use super::cursor::View;
+use super::error::ReadError;
+
+/// A server ignores a progress request while the watch is behind, so the request is repeated.
+const PROGRESS_EVERY: Duration = Duration::from_millis(50);
+
+/// The same for an etcd whose progress can overtake events. It sends old events every 100 ms.
+const UNORDERED_PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// How long a server may search its history without sending anything.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// An entry of a history.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum HistoryItem {
+    /// Changes before this revision are compacted. The versions that have survived follow, in key
+    /// order.
+    Compacted(i64),
+    /// A key was written.
+    Put(KeyValue),
+    /// A key was deleted. The record has only the key and the revision.
+    Delete(KeyValue),
+    /// This version of etcd cannot confirm that it has sent all changes.
+    UnconfirmedEnd(String),
+}
+
+/// Why a history is incomplete.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HistoryError {
+    /// A read failed.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The watch failed.
+    #[error("the history is incomplete: {0}")]
+    Watch(#[from] Error),
+    /// The server sends neither changes nor progress.
+    #[error("the history may be incomplete: the server has sent nothing for a minute")]
+    Silent,
+}
+
+/// The changes up to the revision of a view, oldest first.
+#[derive(Debug)]
+pub struct History<'a> {
+    view: &'a View,
+    prefix: Bytes,
+    first_revision: i64,
+}
+
+impl<'a> History<'a> {
+    /// The changes of a prefix or a key, as the view's scope says, from a revision on.
+    pub fn new(view: &'a View, prefix: &Bytes, first_revision: i64) -> Self {
+        Self { view, prefix: prefix.clone(), first_revision: first_revision.max(1) }
+    }
+
+    /// Calls `each` for every entry, and returns at the end of the history.
+    ///
+    /// # Errors
+    ///
+    /// If `each` or a request fails, or if a compaction overtakes the listing.
+    pub async fn list<E: From<HistoryError>>(
+        &self,
+        mut each: impl FnMut(HistoryItem) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (mut start, end) = (self.first_revision, self.view.revision());
+        if start > end {
+            return Ok(());
+        }
+        // Only newer versions restrict this call, so a failure does not indicate an old one.
+        let version = self.view.client.status().await.ok().map(|status| status.version);
+        let unordered = version.filter(|version| has_unordered_progress(version));
+        let every = if unordered.is_some() { UNORDERED_PROGRESS_EVERY } else { PROGRESS_EVERY };
+        let (mut replay, mut event) = loop {
+            match self.replay(start, every).await {
+                Err(HistoryError::Watch(Error::Compacted { revision }))
+                    if (start + 1..=end).contains(&revision) =>
+                {
+                    start = revision
+                }
+                started => break started?,
+            }
+        };
+        if start > self.first_revision {
+            each(HistoryItem::Compacted(start))?;
+            let base = self.view.at(start);
+            let mut survivors = base.cursor(&self.prefix);
+            while let Some(record) = survivors.next().await.map_err(HistoryError::Read)? {
+                if (self.first_revision..start).contains(&record.mod_revision) {
+                    each(HistoryItem::Put(record))?;
+                }
+            }
+        }
+        while let Some(item) = event {
+            each(item)?;
+            event = replay.next().await?;
+        }
+        unordered.map_or(Ok(()), |version| each(HistoryItem::UnconfirmedEnd(version)))
+    }
+
+    /// Starts a watch and reads its first change, because only that reveals a compaction.
+    async fn replay(
+        &self,
+        start: i64,
+        progress_every: Duration,
+    ) -> Result<(Replay, Option<HistoryItem>), HistoryError> {
+        let watch =
+            Watch::new(self.view.scope.keys(&self.prefix, &self.prefix)).start_revision(start);
+        let opening = self.view.client.watch_fragments_with_progress(watch, progress_every);
+        let responses = timeout(SILENCE_MAX, opening).await.map_err(|_| HistoryError::Silent)??;
+        let mut replay =
+            Replay { responses, events: Default::default(), end: self.view.revision(), quiet: 0 };
+        let first = replay.next().await?;
+        Ok((replay, first))
+    }
+}
+
+struct Replay {
+    responses: Fragments,
+    events: vec::IntoIter<Event>,
+    end: i64,
+    /// Progress responses in a row that have reached the end.
+    quiet: u8,
+}
+
+impl Replay {
+    async fn next(&mut self) -> Result<Option<HistoryItem>, HistoryError> {
+        // One progress response may have overtaken events, so the end takes two.
+        let receive = async {
+            while self.events.len() == 0 && self.quiet < 2 {
+                let response = self.responses.next().await?;
+                let is_end = response.events.is_empty()
+                    && response.header.is_some_and(|header| header.revision >= self.end);
+                self.quiet = if is_end { self.quiet + 1 } else { 0 };
+                self.events = response.events.into_iter();
+            }
+            Ok::<_, Error>(())
+        };
+        timeout(SILENCE_MAX, receive).await.map_err(|_| HistoryError::Silent)??;
+        Ok(self.events.next().and_then(|event| {
+            let item = if event.r#type() == EventType::Delete {
+                HistoryItem::Delete
+            } else {
+                HistoryItem::Put
+            };
+            event.kv.filter(|record| record.mod_revision <= self.end).map(item)
+        }))
+    }
+}
+
+/// Whether this version of etcd responds to a progress request before it has sent older events.
+fn has_unordered_progress(version: &str) -> bool {
+    let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
+    matches!(numbers[..], [3, ..4, _] | [3, 4, ..31] | [3, 5, ..13])
+}

@@ -1,0 +1,44 @@
+//! Returns keys to an earlier state with ordinary, conditional writes.
+//!
+//! ```text
+//!   earlier view ─┐                       ┌─► apply ─► transactions
+//!                 ├─► Plan ◄──► plan file ┤
+//!   current view ─┘                       └─► undo ─► another Plan
+//! ```
+//!
+//! A plan contains the old and the new value of each key, so neither resuming nor undoing it needs
+//! the cluster's history. Large plans are on disk, and are accessed with blocking calls.
+
+mod apply;
+mod file;
+mod plan;
+
+use std::io;
+
+pub use self::apply::{Batch, KeyOutcome, Rollback};
+pub use self::plan::{Plan, PlanOptions, Step, StepAction};
+use super::error::ReadError;
+
+/// Why a rollback cannot be planned or continued.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RollbackError {
+    /// Keys cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A request failed. Unless it was refused, its writes may have been applied.
+    #[error(transparent)]
+    Request(#[from] client::Error),
+    /// The server's limits do not allow the one transaction that was planned. Nothing was written.
+    #[error("the rollback does not fit one transaction on this server: {0}")]
+    NotAtomic(client::Error),
+    /// The plan file, or a temporary file in `TMPDIR`, cannot be accessed.
+    #[error("cannot read or write the plan: {}", go::system_words(.0))]
+    File(#[from] io::Error),
+    /// The file is no plan, or is incomplete.
+    #[error("the file is not a rollback plan, or is damaged")]
+    Damaged,
+    /// The plan is for other data.
+    #[error("the plan was made for another cluster, or before this one was restored")]
+    OtherCluster,
+}

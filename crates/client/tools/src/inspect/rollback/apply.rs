@@ -1,0 +1,187 @@
+//! Writes the steps of a plan.
+
+use std::num::NonZero;
+
+use client::{Client, Code, Compare, Delete, Error, Get, Put, Reason, Relation, Txn};
+use proto::etcdserverpb::response_op::Response;
+
+use super::RollbackError;
+use super::file::FrameReader;
+use super::plan::{Plan, Step};
+
+/// Bytes in a transaction of several keys: the default of `--max-request-bytes`, less a header.
+const TXN_BYTES_MAX: u64 = (1536 - 1) << 10;
+
+/// A plan that is being applied.
+pub struct Rollback<'a> {
+    client: &'a Client,
+    steps: FrameReader<'a>,
+    /// The step that did not fit the last batch.
+    next: Option<Step>,
+    finished: u64,
+    txn_ops_max: usize,
+    is_atomic: bool,
+}
+
+/// The result of some steps.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Batch {
+    /// What happened to each key.
+    pub outcomes: Vec<(Step, KeyOutcome)>,
+    /// The revision of the last write, if there was one.
+    pub revision: Option<i64>,
+}
+
+/// What happened to a key that a plan wanted to write.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum KeyOutcome {
+    /// It has its earlier state again.
+    Written,
+    /// It had that state already, for example from an interrupted run.
+    AlreadyDone,
+    /// It has changed since the plan was made, and was left alone.
+    Conflict,
+    /// The server refuses this write: its lease has ended, or it is too large for a transaction.
+    Refused(Error),
+}
+
+impl Plan {
+    /// Whether the unfinished writes fit one transaction.
+    pub fn is_atomic(&self, txn_ops_max: NonZero<usize>) -> bool {
+        self.writes <= 1
+            || self.writes <= txn_ops_max.get() as u64 && self.request_bytes <= TXN_BYTES_MAX
+    }
+
+    /// Starts at the first unfinished step.
+    ///
+    /// # Errors
+    ///
+    /// If the plan cannot be read.
+    pub fn apply<'a>(
+        &'a mut self,
+        client: &'a Client,
+        txn_ops_max: NonZero<usize>,
+    ) -> Result<Rollback<'a>, RollbackError> {
+        let is_atomic = self.is_atomic(txn_ops_max);
+        let mut steps = self.unfinished_steps()?;
+        let (next, finished) = (steps.next()?, steps.finished);
+        Ok(Rollback { client, steps, next, finished, txn_ops_max: txn_ops_max.get(), is_atomic })
+    }
+}
+
+impl Rollback<'_> {
+    /// Writes the next batch, or returns `None` after the last one.
+    ///
+    /// # Errors
+    ///
+    /// If a request fails. It is safe to apply the plan again, but not to continue with this value.
+    pub async fn next(&mut self) -> Result<Option<Batch>, RollbackError> {
+        // The caller has reported the previous batch, so a later run can skip it.
+        self.steps.set_finished(self.finished)?;
+        if self.next.is_none() {
+            return Ok(None);
+        }
+        let (mut pending, mut batch) = (vec![self.read_batch()?], Batch::default());
+        while let Some(mut steps) = pending.pop() {
+            match self.write(&mut steps, &mut batch).await {
+                Ok(()) => {}
+                Err(error) if steps.len() == 1 && is_permanent(&error) => {
+                    batch.outcomes.push((steps.remove(0), KeyOutcome::Refused(error)));
+                }
+                Err(error) if steps.len() > 1 && self.is_atomic && is_too_large(&error) => {
+                    return Err(RollbackError::NotAtomic(error));
+                }
+                // Halving adapts to a server with lower limits, and finds a key that it refuses.
+                Err(error)
+                    if steps.len() > 1
+                        && !self.is_atomic
+                        && (is_permanent(&error) || is_too_large(&error)) =>
+                {
+                    pending.extend([steps.split_off(steps.len() / 2), steps]);
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(Some(batch))
+    }
+
+    fn read_batch(&mut self) -> Result<Vec<Step>, RollbackError> {
+        let (mut steps, mut bytes) = (Vec::new(), 0);
+        while let Some(step) = self.next.take_if(|step| {
+            let fits =
+                steps.len() < self.txn_ops_max && bytes + step.request_bytes() <= TXN_BYTES_MAX;
+            fits || steps.is_empty() || !step.is_write()
+        }) {
+            if step.is_write() {
+                bytes += step.request_bytes();
+                steps.push(step);
+            }
+            self.finished += 1;
+            self.next = self.steps.next()?;
+        }
+        Ok(steps)
+    }
+
+    /// Writes all unchanged keys in one transaction. Each failed attempt removes a changed key.
+    async fn write(&self, steps: &mut Vec<Step>, batch: &mut Batch) -> Result<(), Error> {
+        while !steps.is_empty() {
+            let response = self.client.txn(transaction(steps)).await?;
+            if response.succeeded {
+                batch.revision = response.header.map(|header| header.revision);
+                batch.outcomes.extend(steps.drain(..).map(|step| (step, KeyOutcome::Written)));
+                break;
+            }
+            let (mut reads, mut at) = (response.responses.into_iter(), 0);
+            let attempted = steps.len();
+            while let Some(step) = steps.get(at) {
+                if let Some(Response::ResponseRange(read)) = reads.next().and_then(|it| it.response)
+                    && step.is_unchanged(read.kvs.first())
+                {
+                    at += 1;
+                    continue;
+                }
+                let is_done =
+                    step.is_reached(self.client.get(Get::new(step.key.clone())).await?.kvs.first());
+                let outcome = if is_done { KeyOutcome::AlreadyDone } else { KeyOutcome::Conflict };
+                batch.outcomes.push((steps.remove(at), outcome));
+            }
+            if steps.len() == attempted {
+                let message = "the server failed a comparison of unchanged keys".to_owned();
+                return Err(Error::Transport { message });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn transaction(steps: &[Step]) -> Txn {
+    let conditions = steps.iter().map(|Step { key, current, .. }| {
+        Compare::mod_revision(
+            key.clone(),
+            Relation::Equal,
+            current.as_ref().map_or(0, |it| it.mod_revision),
+        )
+    });
+    let writes = steps.iter().map(|Step { key, target, .. }| match target {
+        Some(target) => Put::new(key.clone(), target.value.clone()).lease(target.lease).into(),
+        None => Delete::new(key.clone()).into(),
+    });
+    let reads = steps.iter().map(|step| Get::new(step.key.clone()).keys_only().into());
+    Txn::new().when(conditions).then(writes).otherwise(reads)
+}
+
+/// Whether the server will never accept a write, although it accepts others.
+fn is_permanent(error: &Error) -> bool {
+    matches!(error.reason(), Reason::LeaseNotFound | Reason::RequestTooLarge)
+}
+
+/// Whether a smaller transaction may succeed. gRPC reports a large message as exhaustion.
+fn is_too_large(error: &Error) -> bool {
+    matches!(error.reason(), Reason::RequestTooLarge | Reason::TooManyOperations)
+        || matches!(
+            error,
+            Error::Refused { code: Code::ResourceExhausted, reason: Reason::Other, .. }
+        )
+}

@@ -1,0 +1,153 @@
+//! The format of a plan file.
+//!
+//! It starts with [`MAGIC`], the number of finished steps, and that number's complement. Frames
+//! follow: the header, the steps, and an empty one. A frame is a length, an XXH3 checksum and a
+//! protobuf message. All numbers have 64 bits, little-endian.
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::os::unix::fs::FileExt;
+
+use bytes::Bytes;
+use prost::Message;
+use tempfile::SpooledTempFile;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::RollbackError;
+
+const MAGIC: &[u8] = b"etcdctl rollback plan 1\n";
+
+/// A larger plan goes to a temporary file. A smaller one also works on a read-only file system.
+const MEMORY_BYTES_MAX: usize = 16 << 20;
+
+/// Where a plan is stored.
+#[derive(Debug)]
+pub(super) enum PlanFile {
+    Temporary(SpooledTempFile),
+    Saved(File),
+}
+
+pub(super) struct FrameWriter(BufWriter<SpooledTempFile>);
+
+pub(super) struct FrameReader<'a> {
+    input: BufReader<Box<dyn Read + Send + 'a>>,
+    saved: Option<&'a File>,
+    /// The number of steps that earlier runs have finished.
+    pub(super) finished: u64,
+}
+
+impl PlanFile {
+    /// Starts to read at the header.
+    pub(super) fn read(&mut self) -> Result<FrameReader<'_>, RollbackError> {
+        let mut reader = self.rewound()?;
+        if reader.bytes(MAGIC.len() as u64)? != MAGIC {
+            return Err(RollbackError::Damaged);
+        }
+        reader.finished = reader.number()?;
+        if reader.number()? == !reader.finished { Ok(reader) } else { Err(RollbackError::Damaged) }
+    }
+
+    pub(super) fn copy_to(&mut self, mut file: &File) -> io::Result<()> {
+        io::copy(&mut self.rewound()?.input, &mut file)?;
+        file.sync_all()
+    }
+
+    fn rewound(&mut self) -> io::Result<FrameReader<'_>> {
+        let (input, saved): (Box<dyn Read + Send>, _) = match self {
+            Self::Temporary(file) => {
+                file.rewind()?;
+                (Box::new(file), None)
+            }
+            Self::Saved(file) => {
+                file.rewind()?;
+                (Box::new(&*file), Some(&*file))
+            }
+        };
+        Ok(FrameReader { input: BufReader::new(input), saved, finished: 0 })
+    }
+}
+
+impl FrameWriter {
+    pub(super) fn new(header: &impl Message) -> io::Result<Self> {
+        let mut writer = Self(BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX)));
+        writer.0.write_all(&preamble(0))?;
+        writer.push(header)?;
+        Ok(writer)
+    }
+
+    pub(super) fn push(&mut self, message: &impl Message) -> io::Result<()> {
+        let bytes = message.encode_to_vec();
+        self.0.write_all(&(bytes.len() as u64).to_le_bytes())?;
+        self.0.write_all(&xxh3_64(&bytes).to_le_bytes())?;
+        self.0.write_all(&bytes)
+    }
+
+    pub(super) fn finish(mut self) -> io::Result<PlanFile> {
+        self.push(&())?;
+        Ok(PlanFile::Temporary(self.0.into_inner()?))
+    }
+}
+
+impl FrameReader<'_> {
+    /// The next message, or `None` for the empty frame at the end.
+    pub(super) fn next<M: Message + Default>(&mut self) -> Result<Option<M>, RollbackError> {
+        let (length, checksum) = (self.number()?, self.number()?);
+        let bytes = self.bytes(length)?;
+        if bytes.len() as u64 != length || xxh3_64(&bytes) != checksum {
+            return Err(RollbackError::Damaged);
+        }
+        (length > 0)
+            .then(|| M::decode(Bytes::from(bytes)))
+            .transpose()
+            .map_err(|_| RollbackError::Damaged)
+    }
+
+    /// Records progress. It needs no sync, because a repeated step fails its condition.
+    pub(super) fn set_finished(&self, steps: u64) -> io::Result<()> {
+        self.saved.map_or(Ok(()), |file| file.write_all_at(&preamble(steps), 0))
+    }
+
+    fn number(&mut self) -> Result<u64, RollbackError> {
+        self.bytes(8)?.try_into().map(u64::from_le_bytes).map_err(|_| RollbackError::Damaged)
+    }
+
+    /// Returns fewer bytes at the end of the file, so a damaged length cannot allocate more.
+    fn bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(length.min(MEMORY_BYTES_MAX as u64) as usize);
+        self.input.by_ref().take(length).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+}
+
+fn preamble(finished: u64) -> Vec<u8> {
+    [MAGIC, &finished.to_le_bytes(), &(!finished).to_le_bytes()].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read_all(bytes: &[u8]) -> Result<Vec<String>, RollbackError> {
+        let mut file = SpooledTempFile::new(MEMORY_BYTES_MAX);
+        file.write_all(bytes)?;
+        let mut file = PlanFile::Temporary(file);
+        let mut reader = file.read()?;
+        std::iter::from_fn(|| reader.next().transpose()).collect()
+    }
+
+    #[test]
+    fn every_truncation_and_every_flipped_bit_is_detected() -> Result<(), RollbackError> {
+        let (mut writer, mut bytes) = (FrameWriter::new(&"header".to_owned())?, Vec::new());
+        writer.push(&"step".to_owned())?;
+        writer.finish()?.rewound()?.input.read_to_end(&mut bytes)?;
+        assert_eq!(read_all(&bytes)?, ["header", "step"]);
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            for damaged in [&flipped[..], &bytes[..bit / 8]] {
+                assert!(matches!(read_all(damaged), Err(RollbackError::Damaged)), "bit {bit}");
+            }
+        }
+        Ok(())
+    }
+}

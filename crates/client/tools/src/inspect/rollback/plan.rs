@@ -1,0 +1,314 @@
+//! Decides what a rollback writes.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::path::Path;
+
+use bytes::Bytes;
+use client::Client;
+use prost::{Enumeration, Message};
+use proto::mvccpb::KeyValue;
+use tempfile::NamedTempFile;
+
+use super::RollbackError;
+use super::file::{FrameReader, FrameWriter, PlanFile};
+use crate::inspect::{Change, Diff, DiffOptions, KeyScope, View};
+
+/// Leases whose state is remembered while planning. They take about a megabyte.
+const KNOWN_LEASES_MAX: usize = 1 << 16;
+
+/// The most that the encoding adds to a key and its value in a transaction.
+const OVERHEAD_BYTES: usize = 64;
+
+/// Which keys a rollback changes.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct PlanOptions {
+    /// Whether keys that exist stay as they are.
+    pub restores_only_deleted: bool,
+    /// Whether keys change that have or had a lease.
+    pub includes_leased: bool,
+}
+
+/// What a plan does with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Enumeration)]
+#[non_exhaustive]
+pub enum StepAction {
+    /// Creates a key that was deleted.
+    Restore = 0,
+    /// Writes the earlier value of a key.
+    Revert = 1,
+    /// Deletes a key that was created later.
+    Delete = 2,
+    /// Leaves a key alone that has or had a lease.
+    SkipLeased = 3,
+    /// Leaves a key alone whose earlier lease has ended.
+    SkipExpired = 4,
+    /// In an undo, leaves a key alone that has changed since the rollback.
+    SkipChanged = 5,
+}
+
+/// A key that differs from its earlier state.
+#[derive(Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct Step {
+    /// What happens to the key; see [`Self::action`].
+    #[prost(enumeration = "StepAction", tag = "1")]
+    pub action: i32,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: Bytes,
+    /// Its record when the plan was made.
+    #[prost(message, optional, tag = "3")]
+    pub current: Option<KeyValue>,
+    /// Its earlier record.
+    #[prost(message, optional, tag = "4")]
+    pub target: Option<KeyValue>,
+}
+
+/// The steps of a rollback, in key order.
+#[derive(Debug)]
+pub struct Plan {
+    header: PlanHeader,
+    file: PlanFile,
+    /// The unfinished writes, and their size in requests.
+    pub(super) writes: u64,
+    pub(super) request_bytes: u64,
+}
+
+#[derive(Clone, Message)]
+struct PlanHeader {
+    #[prost(uint64, tag = "1")]
+    cluster_id: u64,
+    /// The revision at which the current records were read.
+    #[prost(int64, tag = "2")]
+    revision: i64,
+    /// Sorted, and without overlaps.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    prefixes: Vec<Bytes>,
+    #[prost(bool, tag = "4")]
+    is_exact: bool,
+}
+
+struct Planner<'a> {
+    client: &'a Client,
+    options: PlanOptions,
+    writer: FrameWriter,
+    is_alive: HashMap<i64, bool>,
+}
+
+impl Step {
+    /// Whether the step changes its key.
+    pub fn is_write(&self) -> bool {
+        matches!(self.action(), StepAction::Restore | StepAction::Revert | StepAction::Delete)
+    }
+
+    /// The key is in the comparison and in both branches.
+    pub(super) fn request_bytes(&self) -> u64 {
+        let value = self.target.as_ref().map_or(0, |target| target.value.len());
+        (3 * self.key.len() + value + OVERHEAD_BYTES) as u64
+    }
+
+    /// Whether the key has not changed since the plan was made.
+    pub(super) fn is_unchanged(&self, found: Option<&KeyValue>) -> bool {
+        found.map(|it| it.mod_revision) == self.current.as_ref().map(|it| it.mod_revision)
+    }
+
+    pub(super) fn is_reached(&self, found: Option<&KeyValue>) -> bool {
+        has_same_content(found, self.target.as_ref())
+    }
+}
+
+impl Plan {
+    /// Plans the writes that make these prefixes of `current` equal to those of `earlier`.
+    ///
+    /// # Errors
+    ///
+    /// If a view cannot be read, or `TMPDIR` has no space.
+    pub async fn between(
+        earlier: &View,
+        current: &View,
+        prefixes: &[Bytes],
+        options: PlanOptions,
+    ) -> Result<Self, RollbackError> {
+        let (mut prefixes, is_exact) = (prefixes.to_vec(), current.scope == KeyScope::Exact);
+        prefixes.sort();
+        prefixes.dedup_by(|next, kept| next == kept || !is_exact && next.starts_with(kept));
+        let header = PlanHeader {
+            cluster_id: current.cluster_id,
+            revision: current.revision(),
+            prefixes,
+            is_exact,
+        };
+        let mut planner = Planner::new(&current.client, &header, options)?;
+        for prefix in &header.prefixes {
+            let mut changes = Diff::new(earlier, current, prefix, DiffOptions::default());
+            while let Some(Change { key, old, new }) = changes.next().await? {
+                planner.add(Step { key, current: new, target: old, ..Step::default() }).await?;
+            }
+        }
+        Self::checked(planner.writer.finish()?)
+    }
+
+    /// Opens and verifies a saved plan, and checks that it was made for this cluster.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read and written, is damaged, or is for another cluster.
+    pub async fn load(path: &Path, client: &Client) -> Result<Self, RollbackError> {
+        let plan =
+            Self::checked(PlanFile::Saved(File::options().read(true).write(true).open(path)?))?;
+        plan.current_view(client).await?;
+        Ok(plan)
+    }
+
+    /// Plans the writes that undo this plan, as far as it was applied.
+    ///
+    /// # Errors
+    ///
+    /// As [`between`](Self::between).
+    pub async fn undo(&mut self, client: &Client) -> Result<Self, RollbackError> {
+        let view = self.current_view(client).await?;
+        let header = PlanHeader { revision: view.revision(), ..self.header.clone() };
+        let options = PlanOptions { includes_leased: true, ..PlanOptions::default() };
+        let mut planner = Planner::new(client, &header, options)?;
+        let mut cursors: Vec<_> = header.prefixes.iter().rev().map(|it| view.cursor(it)).collect();
+        let (mut steps, mut head) = (self.all_steps()?, None::<KeyValue>);
+        while let Some(step) = steps.next::<Step>()? {
+            while head.as_ref().is_none_or(|head| head.key < step.key)
+                && let Some(cursor) = cursors.last_mut()
+            {
+                head = cursor.next().await?;
+                cursors.pop_if(|_| head.is_none());
+            }
+            let found = head.take_if(|head| head.key == step.key);
+            if !step.is_write() || has_same_content(found.as_ref(), step.current.as_ref()) {
+                continue;
+            }
+            let is_ours = step.is_reached(found.as_ref());
+            let action = StepAction::SkipChanged.into();
+            let inverse = Step { action, key: step.key, current: found, target: step.current };
+            if is_ours { planner.add(inverse).await? } else { planner.writer.push(&inverse)? }
+        }
+        Self::checked(planner.writer.finish()?)
+    }
+
+    /// Moves the plan to a new file that only its owner can read. Progress is recorded there.
+    ///
+    /// # Errors
+    ///
+    /// If the file exists, or cannot be written.
+    pub fn save(&mut self, path: &Path) -> Result<(), RollbackError> {
+        let directory = Path::new(".").join(path.parent().unwrap_or(path));
+        let file = NamedTempFile::with_prefix_in("rollback-", &directory)?;
+        self.file.copy_to(file.as_file())?;
+        self.file = PlanFile::Saved(file.persist_noclobber(path).map_err(|it| it.error)?);
+        Ok(())
+    }
+
+    /// The revision of the cluster when the plan was made.
+    pub fn revision(&self) -> i64 {
+        self.header.revision
+    }
+
+    /// The number of keys that are still to be written.
+    pub fn writes(&self) -> u64 {
+        self.writes
+    }
+
+    /// Calls `each` for every unfinished step.
+    ///
+    /// # Errors
+    ///
+    /// If `each` fails, or the plan cannot be read.
+    pub fn for_each<E: From<RollbackError>>(
+        &mut self,
+        mut each: impl FnMut(Step) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut steps = self.unfinished_steps()?;
+        while let Some(step) = steps.next()? {
+            each(step)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn unfinished_steps(&mut self) -> Result<FrameReader<'_>, RollbackError> {
+        let mut steps = self.all_steps()?;
+        for _ in 0..steps.finished {
+            steps.next::<()>()?;
+        }
+        Ok(steps)
+    }
+
+    fn all_steps(&mut self) -> Result<FrameReader<'_>, RollbackError> {
+        let mut frames = self.file.read()?;
+        frames.next::<PlanHeader>()?;
+        Ok(frames)
+    }
+
+    /// Reads the whole file, so that damage is found before the first write.
+    fn checked(mut file: PlanFile) -> Result<Self, RollbackError> {
+        let header = file.read()?.next()?.ok_or(RollbackError::Damaged)?;
+        let (mut writes, mut request_bytes) = (0, 0);
+        let mut plan = Self { header, file, writes, request_bytes };
+        plan.for_each::<RollbackError>(|step| {
+            if step.is_write() {
+                (writes, request_bytes) = (writes + 1, request_bytes + step.request_bytes());
+            }
+            Ok(())
+        })?;
+        Ok(Self { writes, request_bytes, ..plan })
+    }
+
+    async fn current_view(&self, client: &Client) -> Result<View, RollbackError> {
+        let PlanHeader { cluster_id, revision, prefixes, is_exact } = &self.header;
+        let scope = if *is_exact { KeyScope::Exact } else { KeyScope::Prefix };
+        let first = prefixes.first().ok_or(RollbackError::Damaged)?;
+        let view =
+            View::open_scoped(client.clone(), "the cluster".to_owned(), (scope, first), 0).await?;
+        let is_same = view.cluster_id == *cluster_id && view.revision() >= *revision;
+        if is_same { Ok(view) } else { Err(RollbackError::OtherCluster) }
+    }
+}
+
+impl<'a> Planner<'a> {
+    fn new(
+        client: &'a Client,
+        header: &PlanHeader,
+        options: PlanOptions,
+    ) -> Result<Self, RollbackError> {
+        Ok(Self { client, options, writer: FrameWriter::new(header)?, is_alive: HashMap::new() })
+    }
+
+    async fn add(&mut self, mut step: Step) -> Result<(), RollbackError> {
+        let is_leased = step.current.iter().chain(&step.target).any(|record| record.lease != 0);
+        let action = match (&step.current, &step.target) {
+            (Some(_), _) if self.options.restores_only_deleted => return Ok(()),
+            _ if is_leased && !self.options.includes_leased => StepAction::SkipLeased,
+            (_, None) => StepAction::Delete,
+            (_, Some(target)) if target.lease != 0 && !self.is_alive(target.lease).await? => {
+                StepAction::SkipExpired
+            }
+            (None, _) => StepAction::Restore,
+            (Some(_), _) => StepAction::Revert,
+        };
+        step.set_action(action);
+        Ok(self.writer.push(&step)?)
+    }
+
+    async fn is_alive(&mut self, lease: i64) -> Result<bool, RollbackError> {
+        if let Some(is_alive) = self.is_alive.get(&lease) {
+            return Ok(*is_alive);
+        }
+        if self.is_alive.len() == KNOWN_LEASES_MAX {
+            self.is_alive.clear();
+        }
+        let is_alive = self.client.time_to_live(lease).await?.ttl >= 0;
+        self.is_alive.insert(lease, is_alive);
+        Ok(is_alive)
+    }
+}
+
+fn has_same_content(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
+    one.map(|it| (&it.value, it.lease)) == other.map(|it| (&it.value, it.lease))
+}
