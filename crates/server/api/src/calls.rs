@@ -6,8 +6,8 @@ use futures_util::StreamExt;
 use lifecycle::{Need, Obstacle};
 use prost::Message;
 use proto::{
-    Method, autopilotpb, etcdserverpb as pb, health, historypb, inspectpb, limitspb, migratepb,
-    repairpb, spliced, upgradepb, v3electionpb, v3lockpb,
+    Method, OwnMethod, autopilotpb, etcdserverpb as pb, health, historypb, inspectpb, limitspb,
+    migratepb, repairpb, spliced, upgradepb, v3electionpb, v3lockpb,
 };
 use services::{
     Caller, Messages, Services, SplicedRange, WatchPiece, async_trait, joined, recoded,
@@ -230,8 +230,14 @@ macro_rules! calls {
                             let is_concerned = self.shared.diversion.concerns(caller);
                             is_concerned.then(|| demand::$demand(&request))?
                         }))?;
-                        self.admit(Method::$method, caller, demand).await?;
-                        self.$($handler).+(caller, request).await
+                        let path = Method::$method.path();
+                        let mut record = self.shared.audit(path, caller, &request);
+                        let result = match self.admit(Method::$method, caller, demand).await {
+                            Ok(()) => self.$($handler).+(caller, request).await,
+                            Err(status) => Err(status),
+                        };
+                        record.iter_mut().for_each(|record| record.finish(&result));
+                        result
                     }
                 )*
 
@@ -420,7 +426,7 @@ calls! {
 /// of a user, so that an administrator can always change the limits.
 macro_rules! own_calls {
     ($($service:ident {
-        $($learner:ident $permission:ident $($field:ident).+:
+        $($method:ident $learner:ident $permission:ident $($field:ident).+:
             $function:ident($request:ty) -> $answer:ty;)*
     })*) => {$(
         #[async_trait]
@@ -430,8 +436,13 @@ macro_rules! own_calls {
             {
                 let (voter, leader) = (!learner!($learner), caller.requires_leader);
                 self.shared.require(Need { voter, leader, ..Need::DATA })?;
-                self.permit(Permission::$permission, caller).await?;
-                self.$($field).+.$function(caller, request).await
+                let mut record = self.shared.audit(OwnMethod::$method.path(), caller, &request);
+                let result = match self.permit(Permission::$permission, caller).await {
+                    Ok(()) => self.$($field).+.$function(caller, request).await,
+                    Err(status) => Err(status),
+                };
+                record.iter_mut().for_each(|record| record.finish(&result));
+                result
             })*
         }
     )*};
@@ -439,52 +450,60 @@ macro_rules! own_calls {
 
 own_calls! {
     Autopilot {
-        any Root secrets: autopilot_status(autopilotpb::StatusRequest)
-            -> autopilotpb::StatusResponse;
-        any Root added.autopilot: autopilot_configure(autopilotpb::ConfigureRequest)
-            -> autopilotpb::Done;
-        any Root added.autopilot: member_drain(autopilotpb::DrainRequest) -> autopilotpb::Done;
-        any Root secrets: events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
-        any VerifiedRoot added.autopilot: token_create(autopilotpb::TokenCreateRequest)
-            -> autopilotpb::TokenCreateResponse;
-        any VerifiedRoot added.autopilot: token_revoke(autopilotpb::RevokeRequest)
-            -> autopilotpb::RevokeResponse;
-        any VerifiedRoot added.autopilot: cert_issue(autopilotpb::CertIssueRequest)
-            -> autopilotpb::CertIssueResponse;
-        any VerifiedRoot added.autopilot: cert_revoke(autopilotpb::RevokeRequest)
-            -> autopilotpb::RevokeResponse;
-        any Root secrets: backup_facts(autopilotpb::BackupFactsRequest)
-            -> autopilotpb::BackupFactsResponse;
-        any VerifiedRoot added.autopilot: ca_status(autopilotpb::CaStatusRequest)
-            -> autopilotpb::CaStatusResponse;
-        any VerifiedRoot added.autopilot: ca_rotate(autopilotpb::CaRotateRequest)
-            -> autopilotpb::CaStatusResponse;
-        any VerifiedRoot added.autopilot: config_get(autopilotpb::ConfigGetRequest)
-            -> autopilotpb::ConfigResponse;
-        any VerifiedRoot added.autopilot: config_set(autopilotpb::ConfigSetRequest)
-            -> autopilotpb::ConfigResponse;
+        AutopilotStatus any Root secrets:
+            autopilot_status(autopilotpb::StatusRequest) -> autopilotpb::StatusResponse;
+        AutopilotConfigure any Root added.autopilot:
+            autopilot_configure(autopilotpb::ConfigureRequest) -> autopilotpb::Done;
+        AutopilotDrain any Root added.autopilot:
+            member_drain(autopilotpb::DrainRequest) -> autopilotpb::Done;
+        AutopilotEvents any Root secrets:
+            events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
+        AutopilotTokenCreate any VerifiedRoot added.autopilot:
+            token_create(autopilotpb::TokenCreateRequest) -> autopilotpb::TokenCreateResponse;
+        AutopilotTokenRevoke any VerifiedRoot added.autopilot:
+            token_revoke(autopilotpb::RevokeRequest) -> autopilotpb::RevokeResponse;
+        AutopilotCertIssue any VerifiedRoot added.autopilot:
+            cert_issue(autopilotpb::CertIssueRequest) -> autopilotpb::CertIssueResponse;
+        AutopilotCertRevoke any VerifiedRoot added.autopilot:
+            cert_revoke(autopilotpb::RevokeRequest) -> autopilotpb::RevokeResponse;
+        AutopilotBackupFacts any Root secrets:
+            backup_facts(autopilotpb::BackupFactsRequest) -> autopilotpb::BackupFactsResponse;
+        CaStatus any VerifiedRoot added.autopilot:
+            ca_status(autopilotpb::CaStatusRequest) -> autopilotpb::CaStatusResponse;
+        CaRotate any VerifiedRoot added.autopilot:
+            ca_rotate(autopilotpb::CaRotateRequest) -> autopilotpb::CaStatusResponse;
+        ConfigGet any VerifiedRoot added.autopilot:
+            config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
+        ConfigSet any VerifiedRoot added.autopilot:
+            config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
     }
     History {
-        any Identity history: revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
+        HistoryTimes any Identity history:
+            revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
     }
     Limits {
-        voter Root actions.limits: limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
-        voter Root actions.limits:
+        LimitsList voter Root actions.limits:
+            limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
+        LimitsChange voter Root actions.limits:
             limits_change(limitspb::ChangeRequest) -> limitspb::LimitsResponse;
     }
     Migrate {
-        any Root actions.migrate:
+        MigrateStatus any Root actions.migrate:
             migrate_status(migratepb::StatusRequest) -> migratepb::StatusResponse;
-        any Root actions.migrate: migrate_hash(migratepb::HashRequest) -> migratepb::HashResponse;
-        voter Root actions.migrate:
+        MigrateHash any Root actions.migrate:
+            migrate_hash(migratepb::HashRequest) -> migratepb::HashResponse;
+        MigrateFinish voter Root actions.migrate:
             migrate_finish(migratepb::FinishRequest) -> migratepb::FinishResponse;
-        voter Root actions.migrate:
+        MigrateReopen voter Root actions.migrate:
             migrate_reopen(migratepb::ReopenRequest) -> migratepb::ReopenResponse;
     }
     Upgrade {
-        any Identity upgrade: upgrade_status(upgradepb::StatusRequest) -> upgradepb::StatusResponse;
-        any Root upgrade: upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;
-        any Root upgrade: former_hash(pb::HashKvRequest) -> pb::HashKvResponse;
+        UpgradeStatus any Identity upgrade:
+            upgrade_status(upgradepb::StatusRequest) -> upgradepb::StatusResponse;
+        UpgradeFinish any Root upgrade:
+            upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;
+        UpgradeFormerHash any Root upgrade:
+            former_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
 }
 

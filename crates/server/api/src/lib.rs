@@ -55,6 +55,7 @@
 //! | `error` | etcd's status codes and error texts |
 
 mod admission;
+mod audit;
 mod calls;
 mod error;
 mod http;
@@ -65,6 +66,7 @@ mod shared;
 mod telemetry;
 
 pub use crate::http::metrics_page::{Feature, ProgramInfo};
+pub use audit::{AuditFilter, AuditLog};
 pub use calls::{Permission, needed};
 pub use error::of_host as status_of;
 pub use member::Api;

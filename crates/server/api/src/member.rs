@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use crate::admission::gate;
+use crate::audit::AuditLog;
 use crate::calls::{Origin, Table, obstacle};
 use crate::http::metrics_page::{Pages, ProgramInfo, metrics_text};
 use crate::http::raft_status::raft_status;
@@ -133,6 +134,13 @@ impl Api {
         self
     }
 
+    /// The same API, which records the calls of clients in this log.
+    #[must_use]
+    pub fn with_audit_log(mut self, log: Arc<AuditLog>) -> Self {
+        self.pages.shared.audit_log = Some(Arc::clone(&log));
+        self.with_metrics(move |page| log.show(page))
+    }
+
     /// The same API, whose metrics name no users and no prefixes.
     #[must_use]
     pub fn without_tenant_metrics(mut self) -> Self {
@@ -169,6 +177,7 @@ impl Api {
     pub fn services_as_root(&self) -> Services {
         let mut own = self.clone();
         own.pages.shared.acts_as_root = true;
+        own.pages.shared.audit_log = None;
         own.services()
     }
 
@@ -222,6 +231,8 @@ impl Api {
             // Such a call may have written already, so its client must not repeat it.
             shared.diversion = Arc::default();
             shared.terminator.stop_delay = Some(LOCK_STOP_DELAY);
+            // The lock or election call has its own record.
+            shared.audit_log = None;
         }
         let shared = || shared.clone();
         Services::with_history_of(Arc::new(Table {

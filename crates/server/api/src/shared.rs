@@ -27,6 +27,7 @@ use crate::admission::diversion::Diversion;
 use crate::admission::queues::Queues;
 use crate::admission::stream_termination::StreamTerminator;
 use crate::admission::tenants::Tenants;
+use crate::audit::AuditLog;
 use crate::error;
 use crate::policy::Policy;
 use crate::shared::logins::Logins;
@@ -83,6 +84,7 @@ pub(crate) struct Shared {
     pub(crate) tenants: Arc<Tenants>,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) activity: Arc<Activity>,
+    pub(crate) audit_log: Option<Arc<AuditLog>>,
 }
 
 impl Shared {
@@ -115,6 +117,7 @@ impl Shared {
             tenants: Arc::default(),
             monitor: Arc::new(Monitor::new()),
             activity: Arc::default(),
+            audit_log: None,
         }
     }
 

@@ -11,6 +11,7 @@ use srv::Domain;
 use upkeep::Checks;
 use urls::Urls;
 
+use crate::audit::AuditConfig;
 use crate::autopilot::AutopilotConfig;
 use crate::resources::{default_memory, memory_limit};
 use crate::table::NAME_DEFAULT;
@@ -26,6 +27,8 @@ const PROMOTE_EVERY: Duration = Duration::from_secs(1);
 pub struct ClusterConfig {
     /// `--unsafe-allow-outdated-etcd`
     pub allow_outdated_etcd: bool,
+    /// The flags of the audit log.
+    pub audit: AuditConfig,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
     /// `--auto-repair`
@@ -99,6 +102,7 @@ impl ClusterConfig {
                 .map(|flag| settings.text(flag).to_owned());
         Ok(Self {
             allow_outdated_etcd: settings.bool("unsafe-allow-outdated-etcd"),
+            audit: AuditConfig::from_settings(settings)?,
             auto_promote_learners: settings.bool("auto-promote-learners"),
             auto_repair: settings.bool("auto-repair"),
             autopilot: AutopilotConfig::from_settings(settings)?,

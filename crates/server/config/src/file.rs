@@ -121,8 +121,10 @@ const WITHOUT_KEY: [&str; 7] = [
 ];
 
 /// Flags whose values are lists in the file.
-const LISTS: [&str; 7] = [
+const LISTS: [&str; 9] = [
     CLIENT_COMMON_NAMES,
+    "audit-log-exclude-prefixes",
+    "audit-log-outputs",
     "cipher-suites",
     "client-cert-allowed-hostname",
     "discovery-endpoints",

@@ -17,7 +17,8 @@ pub const INIT_DEFAULTS: [(&str, &str); 3] = [
 
 /// The flags that describe one machine or one start, or that `init` and `join` set themselves.
 /// A name that ends with `*` is a prefix.
-const LOCAL: &str = "advertise-client-urls autopilot autopilot-founders autopilot-restore* backend \
+const LOCAL: &str = "advertise-client-urls audit-log-outputs \
+    autopilot autopilot-founders autopilot-restore* backend \
     backup-identity-file backup-spill-dir cert-file client-cert-auth client-cert-file \
     client-key-file config-file data-dir discovery-* distributed-tracing-instance-id \
     enable-log-rotation force-new-cluster* initial-advertise-peer-urls initial-cluster \

@@ -23,6 +23,7 @@
 
 mod advertise;
 mod advice;
+mod audit;
 mod autopilot;
 pub mod build_info;
 mod cluster;
@@ -52,6 +53,7 @@ mod tests;
 mod value;
 mod yaml;
 
+pub use self::audit::AuditConfig;
 pub use self::config::{ClusterState, Config, LeaseCheckpoints};
 pub use advertise::host_name;
 pub use autopilot::{AutopilotConfig, BackupConfig, RestoreConfig};

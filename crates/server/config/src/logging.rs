@@ -75,6 +75,17 @@ pub enum LogOutput {
     Stdout,
 }
 
+impl LogOutput {
+    pub(crate) fn named(word: &str) -> Self {
+        match word {
+            "default" | "stderr" => Self::Stderr,
+            "stdout" => Self::Stdout,
+            JOURNAL => Self::Journal,
+            path => Self::File(PathBuf::from(path)),
+        }
+    }
+}
+
 impl LogLevel {
     const ALL: [Self; 6] =
         [Self::Debug, Self::Info, Self::Warn, Self::Error, Self::Panic, Self::Fatal];
@@ -130,7 +141,11 @@ impl LogConfig {
         }
         let outputs = outputs(settings.text("log-outputs"))?;
         let rotation = if settings.bool("enable-log-rotation") {
-            check_rotated(&outputs)?;
+            // Rotation may be meant for the audit log alone.
+            let has_file = outputs.iter().any(|output| matches!(output, LogOutput::File(_)));
+            if has_file || settings.text("audit-log-outputs").is_empty() {
+                check_rotated(&outputs)?;
+            }
             let rules = Rotation::parse(settings.text("log-rotation-config-json"));
             Some(rules.map_err(BadConfig::Log)?)
         } else {
@@ -250,10 +265,7 @@ fn outputs(list: &str) -> Result<Vec<LogOutput>, BadConfig> {
                     "multi logoutput for \"default\" is not supported yet".to_owned(),
                 ));
             }
-            "default" | "stderr" => LogOutput::Stderr,
-            "stdout" => LogOutput::Stdout,
-            JOURNAL => LogOutput::Journal,
-            path => LogOutput::File(PathBuf::from(path)),
+            word => LogOutput::named(word),
         };
         if !outputs.contains(&output) {
             outputs.push(output);

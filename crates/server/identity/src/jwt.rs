@@ -1,11 +1,13 @@
 //! JSON Web Tokens, with the rules of the library `golang-jwt` that etcd uses.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::alphabet::URL_SAFE;
 use base64::engine::{GeneralPurpose, general_purpose::NO_PAD};
+use parking_lot::RwLock;
 use serde_json::{Map, Value, json};
 
 use crate::Error;
@@ -16,6 +18,9 @@ use crate::method::Method;
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
+/// Tokens whose signature is remembered. They take about 2 MB.
+const VERIFIED_MAX: usize = 1_024;
+
 /// Signs and verifies tokens.
 pub struct Jwt {
     key: Key,
@@ -24,6 +29,9 @@ pub struct Jwt {
     /// The encoded header of the tokens that this value signs.
     header: String,
     ttl: Duration,
+    /// The claims of recent tokens. A signature check costs more than most requests, and rate limits
+    /// and the audit log identify a caller again.
+    verified: RwLock<HashMap<Box<str>, Map<String, Value>>>,
 }
 
 /// What a valid token says.
@@ -38,7 +46,13 @@ pub struct Claims {
 impl Jwt {
     pub(crate) fn new(method: Method, key: Key, ttl: Duration) -> Self {
         let header = json!({ "alg": method.name, "typ": "JWT" });
-        Self { key, method: method.name, header: BASE64.encode(header.to_string()), ttl }
+        Self {
+            key,
+            method: method.name,
+            header: BASE64.encode(header.to_string()),
+            ttl,
+            verified: RwLock::default(),
+        }
     }
 
     /// Creates a token for a user. It expires when the configured time has passed.
@@ -59,6 +73,9 @@ impl Jwt {
     /// The claims of a token, or `None` if it is not valid.
     #[must_use]
     pub fn verify(&self, token: &str, now: SystemTime) -> Option<Claims> {
+        if let Some(claims) = self.verified.read().get(token) {
+            return Claims::read(claims, now);
+        }
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         // Most tokens have the header that this value writes, so it need not be decoded.
@@ -69,7 +86,14 @@ impl Jwt {
         if !self.key.verifies(signed.as_bytes(), &signature) {
             return None;
         }
-        Claims::read(&read(claims)?, now)
+        let claims = read(claims)?;
+        let valid = Claims::read(&claims, now)?;
+        let mut verified = self.verified.write();
+        if verified.len() >= VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(token.into(), claims);
+        Some(valid)
     }
 }
 

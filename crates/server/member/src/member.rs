@@ -171,6 +171,9 @@ impl Member {
         servers.end_peers().await;
         log_lines::peer_traffic(config, "stopped serving");
         servers.end().await;
+        if let Some(audit) = &plan.audit {
+            audit.stop().await;
+        }
         closing("closed etcd server");
         match running.handle.stopped().await {
             StopReason::Requested | StopReason::Removed => Ok(()),

@@ -34,6 +34,7 @@ use crate::failure::Failure;
 use crate::force;
 use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, TransportSite};
 use crate::peer_client::Reach;
+use crate::program::log::audit::AuditWriter;
 use crate::security::Security;
 
 /// The configuration and the chosen parts of a member, after all checks.
@@ -51,6 +52,7 @@ pub(crate) struct Plan {
     pub(crate) chosen: ChosenParts,
     pub(crate) security: Security,
     pub(crate) resources: Resources,
+    pub(crate) audit: Option<AuditWriter>,
     /// The map from time to revision.
     pub(crate) times: Arc<Mutex<TimeMap>>,
     /// Is set if the member was started with `--force-new-cluster`, even if that is ignored.
@@ -139,6 +141,7 @@ impl Plan {
     pub(crate) fn new(
         CheckedConfig { mut config, chosen, release }: CheckedConfig,
     ) -> Result<Self, Error> {
+        let audit = AuditWriter::start(&config.cluster.audit).map_err(Error::Log)?;
         let force_token = force::settle(&mut config, &chosen.stores)?;
         let security = Security::open(&config, &*chosen.transport)?;
         let data = DataDir::at(&config.site(), &chosen.stores);
@@ -159,6 +162,7 @@ impl Plan {
             chosen,
             security,
             resources,
+            audit,
             times: Arc::default(),
             force_token,
             release,

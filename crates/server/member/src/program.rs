@@ -1,6 +1,6 @@
 //! The program: reads arguments, runs a member, and returns an exit code.
 
-mod log;
+pub(crate) mod log;
 mod notify;
 
 use std::io::{self, Write};

@@ -93,7 +93,17 @@ impl Lease {
         let answers = asked
             .map_ok(move |id| {
                 let (service, caller) = (service.clone(), caller.clone());
-                async move { service.kept_alive(&caller, id).await }
+                async move {
+                    let renewed = service.kept_alive(&caller, id).await;
+                    let (path, request) =
+                        (Method::LeaseLeaseKeepAlive.path(), LeaseKeepAliveRequest { id: id.0 });
+                    if renewed.is_err()
+                        && let Some(mut record) = service.shared.audit(path, &caller, &request)
+                    {
+                        record.finish(&renewed);
+                    }
+                    renewed
+                }
             })
             .try_buffered(RENEWALS_MAX)
             .boxed();

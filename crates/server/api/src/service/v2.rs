@@ -1,5 +1,6 @@
 //! The member as the store of the v2 API. `rights.rs` has all checks of permissions.
 
+mod audited;
 mod rights;
 mod waiting;
 
@@ -23,7 +24,8 @@ use state::{Command, Published, Verdict};
 use tokio::time::timeout;
 use units::NodeId;
 
-use self::rights::{Access, Rights, permitted};
+use self::audited::AuditedSession;
+use self::rights::{Access, Rights, V2Login, permitted};
 use self::waiting::Watchers;
 use crate::error;
 use crate::service::cluster;
@@ -82,8 +84,19 @@ impl Store for MemberStore {
         basic: Option<&Basic>,
     ) -> Result<Box<dyn Session>, Failure> {
         self.0.service.require(Need::DATA)?;
-        let rights = Rights::of(&self.0.service, caller, basic).await?;
-        Ok(Box::new(MemberSession { shared: Arc::clone(&self.0), caller: caller.clone(), rights }))
+        let mut login = V2Login::default();
+        let rights = Rights::of(&self.0.service, caller, basic, &mut login).await;
+        let session = rights.map(|rights| MemberSession {
+            shared: Arc::clone(&self.0),
+            caller: caller.clone(),
+            rights,
+        });
+        match &self.0.service.audit_log {
+            None => Ok(Box::new(session?)),
+            Some(log) => {
+                Ok(Box::new(AuditedSession::start(log, &self.0.service, caller, login, session)?))
+            }
+        }
     }
 }
 

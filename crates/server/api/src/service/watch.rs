@@ -245,7 +245,13 @@ impl Watching {
                 permitted = permit_watcher(&self.service, &self.caller, request) => permitted,
                 status = self.end.next(FutureExt::poll_unpin) => return self.begin_end(status),
             };
-            if let Err(status) = permitted.and_then(|identity| self.admit(&identity, request)) {
+            let admitted = permitted.and_then(|identity| self.admit(&identity, request));
+            if let Some(mut record) =
+                self.service.audit(Method::WatchWatch.path(), &self.caller, request)
+            {
+                record.finish(&admitted);
+            }
+            if let Err(status) = admitted {
                 self.denied = Some(encode::denied(&status, self.service.header()));
                 return Ok(());
             }

@@ -110,6 +110,24 @@ impl Shared {
         Ok(Identity { user: Some(user), revision })
     }
 
+    /// The authenticated user of a call, as far as this member knows without waiting.
+    pub(crate) fn known_user(&self, caller: &Caller) -> Option<Arc<str>> {
+        match (&caller.token, &self.logins.tokens) {
+            (Some(token), AuthToken::Simple) => self.handle.user_of(token),
+            (Some(token), AuthToken::Jwt(jwt)) => {
+                Some(jwt.verify(token, SystemTime::now())?.user.into())
+            }
+            (Some(_), AuthToken::Disabled) => None,
+            (None, _) => {
+                caller.certified_user().filter(|_| self.logins.by_certificate).map(Into::into)
+            }
+        }
+    }
+
+    pub(crate) fn has_user(&self, name: &str) -> bool {
+        self.handle.peek(|state| state.auth.roles_of(name, name).is_ok())
+    }
+
     /// The user of a simple token.
     async fn user_of(&self, token: &str) -> Result<Arc<str>, Status> {
         let mut user = self.handle.user_of(token);

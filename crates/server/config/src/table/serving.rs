@@ -79,7 +79,7 @@ pub(super) const LOGGING: &[Flag] = &[
         "enable-log-rotation",
         SettingType::Bool,
         "false",
-        "rotate the single file in --log-outputs",
+        "rotate the single file in --log-outputs, and the audit log files",
     ),
     flag(
         "log-rotation-config-json",
@@ -87,6 +87,19 @@ pub(super) const LOGGING: &[Flag] = &[
         "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \
          \"compress\": false}",
         "log rotation settings; maxsize is in MB, and maxage in days",
+    ),
+    flag(
+        "audit-log-outputs",
+        SettingType::Text,
+        "",
+        "enable the audit log; comma-separated: stdout, stderr, systemd/journal or file paths",
+    ),
+    flag("audit-log-reads", SettingType::Bool, "false", "also audit reads and watches"),
+    flag(
+        "audit-log-exclude-prefixes",
+        SettingType::Text,
+        "",
+        "comma-separated key prefixes whose reads and writes are not audited",
     ),
     flag(
         "warning-apply-duration",

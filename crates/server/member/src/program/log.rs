@@ -3,6 +3,7 @@
 //! Other crates log by `tracing`. Their messages and the names of their fields are etcd's. This
 //! module writes each event as a line: time, level, place in the source code, message, fields.
 
+pub(crate) mod audit;
 mod journal;
 mod rotation;
 
@@ -22,7 +23,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use self::journal::Journal;
 use self::rotation::Rotated;
-use config::{LogConfig, LogFormat, LogLevel, LogOutput};
+use config::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
 
 /// The name of a field whose value is a JSON object with at least one field. The line contains the
 /// object's fields instead of the object. The reason is that an event of `tracing` has room for 32
@@ -47,27 +48,7 @@ enum Output {
 impl Log {
     /// Opens the outputs. The error has etcd's words.
     pub(crate) fn open(config: &LogConfig) -> Result<Self, String> {
-        let open = |output: &LogOutput| {
-            let path = match output {
-                LogOutput::Journal => {
-                    return Journal::open(Path::new(journal::SOCKET)).map(Output::Journal);
-                }
-                LogOutput::Stderr => return Ok(Output::Stderr),
-                LogOutput::Stdout => return Ok(Output::Stdout),
-                LogOutput::File(path) => path,
-            };
-            let output = match &config.rotation {
-                Some(rules) => Rotated::open(path, rules).map(Output::Rotated),
-                None => {
-                    let mut options = OpenOptions::new();
-                    options.create(true).append(true).open(path).map(Output::File)
-                }
-            };
-            output.map_err(|error| {
-                let (path, error) = (path.display().to_string(), go::system_words(&error));
-                format!("open sink {path:?}: open {path}: {error}")
-            })
-        };
+        let open = |output| Output::open(output, config.rotation.as_ref(), &mut OpenOptions::new());
         let outputs = config.outputs.iter().map(open).collect::<Result<_, String>>()?;
         Ok(Self { level: config.level, format: config.format, outputs: Mutex::new(outputs) })
     }
@@ -80,15 +61,47 @@ impl Log {
             LogFormat::Json => line.json(),
         };
         for output in &mut *self.outputs.lock() {
-            drop(match output {
-                Output::File(file) => file.write_all(text.as_bytes()),
-                Output::Journal(journal) => journal
-                    .send(line.level, line.caller, &text)
-                    .or_else(|_| io::stderr().write_all(text.as_bytes())),
-                Output::Rotated(file) => file.write(text.as_bytes()),
-                Output::Stderr => io::stderr().write_all(text.as_bytes()),
-                Output::Stdout => io::stdout().write_all(text.as_bytes()),
-            });
+            if output.write(line.level, line.caller, text.as_bytes()).is_err()
+                && matches!(output, Output::Journal(_))
+            {
+                drop(io::stderr().write_all(text.as_bytes()));
+            }
+        }
+    }
+}
+
+impl Output {
+    /// `options` apply to a file that is not rotated.
+    fn open(
+        output: &LogOutput,
+        rotation: Option<&Rotation>,
+        options: &mut OpenOptions,
+    ) -> Result<Self, String> {
+        let path = match output {
+            LogOutput::Journal => {
+                return Journal::open(Path::new(journal::SOCKET)).map(Self::Journal);
+            }
+            LogOutput::Stderr => return Ok(Self::Stderr),
+            LogOutput::Stdout => return Ok(Self::Stdout),
+            LogOutput::File(path) => path,
+        };
+        let output = match rotation {
+            Some(rules) => Rotated::open(path, rules).map(Self::Rotated),
+            None => options.create(true).append(true).open(path).map(Self::File),
+        };
+        output.map_err(|error| {
+            let (path, error) = (path.display().to_string(), go::system_words(&error));
+            format!("open sink {path:?}: open {path}: {error}")
+        })
+    }
+
+    fn write(&mut self, level: LogLevel, caller: &str, text: &[u8]) -> io::Result<()> {
+        match self {
+            Self::File(file) => file.write_all(text),
+            Self::Journal(journal) => journal.send(level, caller, &String::from_utf8_lossy(text)),
+            Self::Rotated(file) => file.write(text),
+            Self::Stderr => io::stderr().write_all(text),
+            Self::Stdout => io::stdout().write_all(text),
         }
     }
 }

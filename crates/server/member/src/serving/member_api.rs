@@ -52,6 +52,7 @@ pub(super) fn api_of(
     let api = if config.cluster.serves_as_learner() { api.with_serving_learner() } else { api };
     let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };
     let api = if config.cluster.divert_clients { api.with_diversion() } else { api };
+    let api = if let Some(audit) = &plan.audit { api.with_audit_log(audit.log()) } else { api };
     let has_own_ca = settings.machine_dir.is_some();
     let api = if has_own_ca { api.with_own_ca() } else { api };
     let settings = config.shared_settings();

@@ -33,6 +33,14 @@ pub(super) enum Rights {
     Roles(Vec<Role>),
 }
 
+/// Who a caller is, for the audit log.
+#[derive(Default)]
+pub(super) struct V2Login {
+    /// A user that exists. It is not proven if the login has failed.
+    pub(super) user: String,
+    pub(super) has_failed: bool,
+}
+
 /// What a call does to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
@@ -46,8 +54,9 @@ impl Rights {
         service: &Shared,
         caller: &Caller,
         basic: Option<&Basic>,
+        login: &mut V2Login,
     ) -> Result<Self, Failure> {
-        if let Some(name) = v3_root(service, caller, basic).await? {
+        if let Some(name) = v3_root(service, caller, basic, login).await? {
             if service.has_user_limits() {
                 service.check_rate(&name)?;
             }
@@ -56,7 +65,7 @@ impl Rights {
         if !service.glance(|state| permitted(state, "", |store| store.is_auth_enabled()))? {
             return Ok(Self::V2Root);
         }
-        let names = role_names(service, caller, basic).await?;
+        let names = role_names(service, caller, basic, login).await?;
         if names.iter().any(|name| name == ROOT) {
             return Ok(Self::V2Root);
         }
@@ -137,6 +146,7 @@ async fn v3_root(
     service: &Shared,
     caller: &Caller,
     basic: Option<&Basic>,
+    login: &mut V2Login,
 ) -> Result<Option<String>, Status> {
     if !service.handle.peek(|state| state.auth.is_enabled()) {
         return Ok(None);
@@ -153,6 +163,7 @@ async fn v3_root(
         service.glance(|state| Ok(identity.check_read(state)))?;
         identity.user().to_owned()
     };
+    login.user.clone_from(&name);
     let is_root =
         |state: &Published| state.auth.is_enabled() && state.auth.check_root(&name).is_ok();
     Ok(service.handle.peek(is_root).then_some(name))
@@ -163,6 +174,7 @@ async fn role_names(
     service: &Shared,
     caller: &Caller,
     basic: Option<&Basic>,
+    login: &mut V2Login,
 ) -> Result<Vec<String>, Status> {
     let Some(Basic { name, password }) = basic else {
         if caller.token.is_some() {
@@ -170,6 +182,7 @@ async fn role_names(
         }
         let certified = caller.certified_user().filter(|_| service.logins.by_certificate);
         let user = certified.map(|name| user(service, name)).transpose()?.flatten();
+        login.user = user.as_ref().map(|user| user.user.clone()).unwrap_or_default();
         return Ok(user.map_or_else(|| vec![GUEST.to_owned()], roles_of));
     };
     let (passwords, password) = (&service.logins.passwords, Password::new(password.as_slice()));
@@ -179,8 +192,12 @@ async fn role_names(
         Some(user) => passwords.matches(&password, user.password.as_bytes()).await,
         None => passwords.match_unknown_user(&password).await.map(|()| false),
     };
+    if user.is_some() {
+        login.user.clone_from(name);
+    }
     if !matches.map_err(identify::failed)? {
         warn!("user" = name.as_str(), "invalid authentication was requested for the v2 API");
+        login.has_failed = true;
         return Ok(Vec::new());
     }
     Ok(user.map(roles_of).unwrap_or_default())

@@ -1,0 +1,95 @@
+//! The audit log: who has done what, as JSON lines.
+//!
+//! A call starts an [`AuditRecord`] before its handler consumes the request, and finishes it with
+//! the result. The line goes into a bounded buffer, which the program writes to its outputs. A call
+//! never waits for that: if the buffer is full, the record is dropped and counted.
+//!
+//! `subject.rs` copies named fields from each request, so no value, password or token can reach a
+//! record. Error messages can quote a request, so only etcd's fixed ones are logged.
+
+mod line;
+mod record;
+mod subject;
+
+use std::mem;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use metrics::Page;
+use parking_lot::{Condvar, Mutex};
+
+use self::line::JsonLine;
+pub(crate) use self::record::AuditRecord;
+pub(crate) use self::subject::{AuditClass, KeyOperation, Subject};
+
+/// Lines that wait for the outputs. This is about 20,000 puts.
+const BUFFER_BYTES_MAX: usize = 4 << 20;
+
+/// Which calls are audited, besides logins, denials and administrative calls.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct AuditFilter {
+    /// Whether reads are logged too.
+    pub includes_reads: bool,
+    /// Reads and writes of keys with these prefixes are not logged.
+    pub excluded_prefixes: Vec<Vec<u8>>,
+}
+
+/// The records that are not written yet.
+#[derive(Debug, Default)]
+pub struct AuditLog {
+    filter: AuditFilter,
+    lines: Mutex<Vec<u8>>,
+    has_lines: Condvar,
+    dropped: AtomicU64,
+}
+
+impl AuditLog {
+    /// An empty log.
+    #[must_use]
+    pub fn new(filter: AuditFilter) -> Self {
+        Self { filter, ..Self::default() }
+    }
+
+    /// Replaces `lines` with the waiting ones. Blocks for up to `wait` if there are none.
+    pub fn take(&self, lines: &mut Vec<u8>, wait: Duration) {
+        lines.clear();
+        lines.shrink_to(BUFFER_BYTES_MAX);
+        let mut waiting = self.lines.lock();
+        if waiting.is_empty() {
+            self.has_lines.wait_for(&mut waiting, wait);
+        }
+        mem::swap(&mut *waiting, lines);
+    }
+
+    /// Counts records that were lost.
+    pub fn count_dropped(&self, records: u64) {
+        self.dropped.fetch_add(records, Ordering::Relaxed);
+    }
+
+    /// The number of records that were lost since the start.
+    pub fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+
+    /// The line that stands for lost records.
+    #[must_use]
+    pub fn dropped_line(records: u64) -> Vec<u8> {
+        let mut line = JsonLine::start("audit/Dropped");
+        line.number("dropped", records);
+        line.end()
+    }
+
+    pub(crate) fn show(&self, page: &mut Page) {
+        page.add("etcdd_audit_records_dropped_total", &[], self.dropped());
+    }
+
+    fn push(&self, line: &[u8]) {
+        let mut lines = self.lines.lock();
+        if lines.len() >= BUFFER_BYTES_MAX {
+            return self.count_dropped(1);
+        }
+        lines.extend_from_slice(line);
+        self.has_lines.notify_one();
+    }
+}

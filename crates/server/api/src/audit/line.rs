@@ -1,0 +1,161 @@
+//! Writes the JSON of a record. Each audited put runs this, so it builds no tree of values.
+
+use std::cell::RefCell;
+use std::time::SystemTime;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
+
+/// Longer keys and names are truncated, so that a few requests cannot fill the buffer.
+const TEXT_BYTES_MAX: usize = 4 << 10;
+
+/// The room for the record of a put with a key of Kubernetes.
+const USUAL_BYTES: usize = 384;
+
+thread_local! {
+    /// The last Unix time that was formatted, and its text.
+    static SECOND: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
+}
+
+/// A line, or some of its fields. Each field is followed by a comma.
+#[derive(Debug, Default)]
+pub(super) struct JsonLine(Vec<u8>);
+
+impl JsonLine {
+    /// Starts a line with the current time.
+    pub(super) fn start(operation: &'static str) -> Self {
+        let mut line = Self(Vec::with_capacity(USUAL_BYTES));
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        line.raw("{\"time\":\"");
+        SECOND.with_borrow_mut(|(second, text)| {
+            if *second != now.as_secs() {
+                let time = Timestamp::from_second(now.as_secs().cast_signed()).unwrap_or_default();
+                (*second, *text) = (now.as_secs(), time.strftime("%FT%T.").to_string());
+            }
+            line.raw(text);
+        });
+        line.raw(&itoa::Buffer::new().format(1_000_000 + now.subsec_micros())[1..]);
+        line.raw("Z\",");
+        line.word("operation", operation);
+        line
+    }
+
+    /// Adds text from a client. Bytes that are not UTF-8 go into `<name>_base64`, as in an export.
+    pub(super) fn text(&mut self, name: &str, bytes: &[u8]) {
+        let kept = &bytes[..bytes.len().min(TEXT_BYTES_MAX)];
+        let is_plain =
+            |byte: &u8| (b' '..=b'~').contains(byte) & (*byte != b'"') & (*byte != b'\\');
+        match str::from_utf8(kept) {
+            Ok(text) if kept.iter().all(is_plain) => self.word(name, text),
+            Ok(text) => self.word(name, &escaped(text)),
+            Err(_) => self.word(&format!("{name}_base64"), &STANDARD.encode(kept)),
+        }
+        if kept.len() < bytes.len() {
+            self.bool(&format!("{name}_truncated"), true);
+        }
+    }
+
+    /// Adds text that needs no escaping.
+    #[inline]
+    pub(super) fn word(&mut self, name: &str, word: &str) {
+        self.open(name, "\"");
+        self.raw(word);
+        self.raw("\",");
+    }
+
+    pub(super) fn address(&mut self, name: &str, address: std::net::SocketAddr) {
+        let std::net::IpAddr::V4(ip) = address.ip().to_canonical() else {
+            return self.word(name, &address.to_string());
+        };
+        self.open(name, "\"");
+        for (octet, separator) in ip.octets().into_iter().zip(*b"...:") {
+            self.raw(itoa::Buffer::new().format(octet));
+            self.0.push(separator);
+        }
+        self.raw(itoa::Buffer::new().format(address.port()));
+        self.raw("\",");
+    }
+
+    pub(super) fn number(&mut self, name: &str, number: impl itoa::Integer) {
+        self.open(name, itoa::Buffer::new().format(number));
+        self.raw(",");
+    }
+
+    pub(super) fn bool(&mut self, name: &str, value: bool) {
+        self.open(name, if value { "true," } else { "false," });
+    }
+
+    /// Adds a list with an object for each item.
+    pub(super) fn objects<T>(&mut self, name: &str, items: &[T], fields: impl Fn(&mut Self, &T)) {
+        self.open(name, "[");
+        for item in items {
+            self.raw("{");
+            fields(self, item);
+            self.close("},");
+        }
+        self.close("],");
+    }
+
+    pub(super) fn append(&mut self, fields: &Self) {
+        self.0.extend_from_slice(&fields.0);
+    }
+
+    pub(super) fn end(mut self) -> Vec<u8> {
+        self.close("}\n");
+        self.0
+    }
+
+    #[inline]
+    fn open(&mut self, name: &str, value: &str) {
+        self.raw("\"");
+        self.raw(name);
+        self.raw("\":");
+        self.raw(value);
+    }
+
+    fn close(&mut self, end: &str) {
+        self.0.pop_if(|last| *last == b',');
+        self.raw(end);
+    }
+
+    #[inline]
+    fn raw(&mut self, text: &str) {
+        self.0.extend_from_slice(text.as_bytes());
+    }
+}
+
+/// Escapes all but printable ASCII, so that a key can neither forge a line nor control a terminal.
+fn escaped(text: &str) -> String {
+    let escape = |unit: u16| match u8::try_from(unit).map(char::from) {
+        Ok(quote @ ('"' | '\\')) => format!("\\{quote}"),
+        Ok(plain @ ' '..='~') => plain.to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    text.encode_utf16().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    fn parsed(key: &[u8]) -> Value {
+        let mut line = JsonLine::start("KV/Put");
+        line.objects("keys", &[key], |line, key| line.text("key", key));
+        let line = line.end();
+        assert!(line[..line.len() - 1].iter().all(|byte| (b' '..=b'~').contains(byte)), "{key:?}");
+        serde_json::from_slice::<Value>(&line).expect("it is JSON")["keys"][0].take()
+    }
+
+    #[test]
+    fn any_key_is_one_line_of_printable_json() {
+        for character in ('\0'..'\u{300}').chain(['\u{202e}', '\u{1f600}']) {
+            let key = format!("a{character}b");
+            assert_eq!(parsed(key.as_bytes())["key"], key);
+        }
+        assert_eq!(parsed(b"\xff")["key_base64"], "/w==");
+        assert_eq!(parsed(&[b'k'; TEXT_BYTES_MAX + 1])["key_truncated"], true);
+    }
+}

@@ -1,0 +1,248 @@
+//! What a record says about each request. An RPC whose request is missing here does not compile.
+
+use bytes::Bytes;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::request_op::Request;
+use proto::limitspb::change_request::LimitChange;
+use proto::spliced::{Response, TxnResponse};
+use proto::{
+    autopilotpb, etcdserverpb as pb, health, historypb, inspectpb, limitspb, migratepb, repairpb,
+    upgradepb, v3electionpb, v3lockpb,
+};
+use services::Messages;
+
+use self::KeyOperation::{Compare, Delete, Get, Lock, Put, Watch};
+use super::line::JsonLine;
+
+/// When a call is logged. A denied call always is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AuditClass {
+    /// A write, a login, a snapshot or an administrative change.
+    Always,
+    /// A read. It is logged on request.
+    Read,
+    /// A probe or a keep-alive.
+    IfDenied,
+}
+
+/// What a call does with a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyOperation {
+    Compare,
+    Delete,
+    Get,
+    Lock,
+    Put,
+    Watch,
+}
+
+/// A key or a range in a record.
+#[derive(Debug)]
+pub(super) struct KeyAccess {
+    pub(super) operation: KeyOperation,
+    pub(super) key: Bytes,
+    pub(super) range_end: Bytes,
+}
+
+/// The parts of a request that are logged.
+#[derive(Debug)]
+pub(crate) struct Subject {
+    pub(super) class: AuditClass,
+    pub(super) keys: Vec<KeyAccess>,
+    pub(super) details: JsonLine,
+    /// The keys of a transaction depend on its result.
+    pub(super) txn: Option<pb::TxnRequest>,
+    /// The name in a login.
+    pub(super) claimed_user: Option<String>,
+}
+
+/// A request that can be audited.
+pub(crate) trait Audited {
+    /// `path` tells apart the RPCs that share a request type.
+    fn subject(&self, path: &str) -> Subject;
+}
+
+impl KeyOperation {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Compare => "compare",
+            Delete => "delete",
+            Get => "get",
+            Lock => "lock",
+            Put => "put",
+            Watch => "watch",
+        }
+    }
+
+    pub(crate) fn is_write(self) -> bool {
+        matches!(self, Delete | Lock | Put)
+    }
+}
+
+impl Subject {
+    pub(crate) fn new(class: AuditClass) -> Self {
+        Self {
+            class,
+            keys: Vec::new(),
+            details: JsonLine::default(),
+            txn: None,
+            claimed_user: None,
+        }
+    }
+
+    pub(crate) fn key(&mut self, operation: KeyOperation, key: &Bytes) -> &mut Self {
+        self.range(operation, key, &Bytes::new())
+    }
+
+    fn range(&mut self, operation: KeyOperation, key: &Bytes, end: &Bytes) -> &mut Self {
+        self.keys.push(KeyAccess { operation, key: key.clone(), range_end: end.clone() });
+        self
+    }
+
+    /// Adds the keys of the branches that ran. Without a response, it adds all keys.
+    pub(super) fn add_txn(&mut self, txn: &pb::TxnRequest, response: Option<&TxnResponse>) {
+        for compare in &txn.compare {
+            self.range(Compare, &compare.key, &compare.range_end);
+        }
+        let branches = [(true, &txn.success), (false, &txn.failure)].into_iter();
+        let ran = branches.filter(|branch| response.is_none_or(|it| it.succeeded == branch.0));
+        for (at, operation) in ran.flat_map(|branch| branch.1).enumerate() {
+            match &operation.request {
+                Some(Request::RequestRange(it)) => _ = self.range(Get, &it.key, &it.range_end),
+                Some(Request::RequestPut(it)) => _ = self.key(Put, &it.key),
+                Some(Request::RequestDeleteRange(it)) => {
+                    _ = self.range(Delete, &it.key, &it.range_end)
+                }
+                Some(Request::RequestTxn(nested)) => match response
+                    .and_then(|it| it.responses.get(at)?.response.as_ref())
+                {
+                    Some(Response::ResponseTxn(response)) => self.add_txn(nested, Some(response)),
+                    _ => self.add_txn(nested, None),
+                },
+                None => {}
+            }
+        }
+    }
+
+    pub(crate) fn text(&mut self, name: &str, text: impl AsRef<[u8]>) -> &mut Self {
+        if !text.as_ref().is_empty() {
+            self.details.text(name, text.as_ref());
+        }
+        self
+    }
+
+    pub(super) fn member(&mut self, id: u64) -> &mut Self {
+        self.text("member", format!("{id:x}"))
+    }
+
+    pub(super) fn lease(&mut self, id: i64) -> &mut Self {
+        if id == 0 { self } else { self.text("lease", format!("{id:016x}")) }
+    }
+
+    /// A URL can contain a password before its host.
+    fn peer_urls(&mut self, urls: &[String]) -> &mut Self {
+        self.text(
+            "peer_urls",
+            Vec::from_iter(urls.iter().filter_map(|url| url.rsplit('@').next())).join(","),
+        )
+    }
+}
+
+/// Implements [`Audited`]. A row has the class, the requests, and what it copies from them.
+macro_rules! subjects {
+    ($it:ident, $subject:ident, $path:ident; $($class:ident $($request:ty),+ => $fill:expr;)*) => {
+        $($(impl Audited for $request {
+            fn subject(&self, $path: &str) -> Subject {
+                let ($it, mut $subject) = (self, Subject::new(AuditClass::$class));
+                _ = ($it, &mut $subject, $path);
+                _ = $fill;
+                $subject
+            }
+        })+)*
+    };
+}
+
+subjects! {
+    it, subject, path;
+
+    Always pb::PutRequest => subject.key(Put, &it.key).lease(it.lease);
+    Always pb::DeleteRangeRequest => subject.range(Delete, &it.key, &it.range_end);
+    Read pb::RangeRequest, inspectpb::UsageRequest => subject.range(Get, &it.key, &it.range_end);
+    Read pb::WatchCreateRequest => subject.range(Watch, &it.key, &it.range_end);
+    Read pb::TxnRequest => subject.txn.insert(it.clone());
+    Always pb::CompactionRequest => subject.details.number("compact_revision", it.revision);
+
+    Always pb::LeaseRevokeRequest => subject.lease(it.id);
+    Read pb::LeaseTimeToLiveRequest => subject.lease(it.id);
+    IfDenied pb::LeaseKeepAliveRequest => subject.lease(it.id);
+
+    Always v3lockpb::LockRequest, v3electionpb::CampaignRequest => subject.key(Lock, &it.name);
+    Always v3lockpb::UnlockRequest => subject.key(Delete, &it.key);
+    Always v3electionpb::ProclaimRequest => it.leader.as_ref().map(|it| subject.key(Put, &it.key));
+    Always v3electionpb::ResignRequest => it.leader.as_ref().map(|it| subject.key(Delete, &it.key));
+    Read v3electionpb::LeaderRequest => subject.key(Get, &it.name);
+
+    Always pb::AuthenticateRequest => subject.claimed_user.insert(it.name.clone());
+    Always pb::AuthUserAddRequest, pb::AuthUserDeleteRequest, pb::AuthUserChangePasswordRequest
+        => subject.text("target_user", &it.name);
+    Always pb::AuthUserGrantRoleRequest
+        => subject.text("target_user", &it.user).text("role", &it.role);
+    Always pb::AuthUserRevokeRoleRequest
+        => subject.text("target_user", &it.name).text("role", &it.role);
+    Always pb::AuthRoleAddRequest => subject.text("role", &it.name);
+    Always pb::AuthRoleDeleteRequest => subject.text("role", &it.role);
+    Always pb::AuthRoleGrantPermissionRequest => it.perm.as_ref().map(|granted| {
+        subject.text("role", &it.name).text("permission", granted.perm_type().as_str_name());
+        subject.text("key", &granted.key).text("range_end", &granted.range_end)
+    });
+    Always pb::AuthRoleRevokePermissionRequest
+        => subject.text("role", &it.role).text("key", &it.key).text("range_end", &it.range_end);
+    Read pb::AuthUserGetRequest => subject.text("target_user", &it.name);
+    Read pb::AuthRoleGetRequest => subject.text("role", &it.role);
+
+    Always pb::MemberAddRequest => subject.peer_urls(&it.peer_urls);
+    Always pb::MemberUpdateRequest => subject.member(it.id).peer_urls(&it.peer_urls);
+    Always pb::MemberRemoveRequest, pb::MemberPromoteRequest, repairpb::MemberRepairRequest
+        => subject.member(it.id);
+    Always pb::MoveLeaderRequest => subject.member(it.target_id);
+    Always pb::DowngradeRequest => subject.details.number("downgrade_action", it.action);
+    IfDenied pb::AlarmRequest => if it.action() != AlarmAction::Get {
+        subject.class = AuditClass::Always;
+        subject.text("action", it.action().as_str_name()).text("alarm", it.alarm().as_str_name());
+    };
+
+    Always limitspb::ChangeRequest => it.limit_change.as_ref().map(|change| match change {
+        LimitChange::SetQuota(quota) => subject.text("action", "SET").text("prefix", &quota.prefix),
+        LimitChange::DeleteQuota(prefix) => subject.text("action", "DELETE").text("prefix", prefix),
+        LimitChange::SetUserLimit(it) => {
+            subject.text("action", "SET").text("target_user", &it.user)
+        }
+        LimitChange::DeleteUserLimit(user) => {
+            subject.text("action", "DELETE").text("target_user", user)
+        }
+        _ => &mut subject,
+    });
+    Always autopilotpb::DrainRequest => subject.member(it.member).details.bool("undo", it.undo);
+    Always autopilotpb::CertIssueRequest => subject.text("target_user", &it.user);
+    // An operator may name a join token by its whole text.
+    Always autopilotpb::RevokeRequest
+        => path.ends_with("CertRevoke").then(|| subject.text("revoked", &it.name));
+    Always autopilotpb::CaRotateRequest => subject.text("action", it.step().as_str_name());
+    Always autopilotpb::ConfigSetRequest => {
+        let names = it.set.keys().chain(&it.unset).filter_map(|name| name.split('=').next());
+        subject.text("settings", Vec::from_iter(names).join(","))
+    };
+
+    Always pb::LeaseGrantRequest, pb::AuthEnableRequest, pb::AuthDisableRequest,
+        pb::DefragmentRequest, pb::SnapshotRequest, autopilotpb::ConfigureRequest,
+        autopilotpb::TokenCreateRequest, autopilotpb::BackupFactsRequest, migratepb::FinishRequest,
+        migratepb::ReopenRequest, upgradepb::FinishRequest => ();
+    Read pb::LeaseLeasesRequest, pb::MemberListRequest, pb::HashRequest, pb::HashKvRequest,
+        pb::AuthStatusRequest, pb::AuthUserListRequest, pb::AuthRoleListRequest,
+        inspectpb::TopRequest, autopilotpb::StatusRequest, autopilotpb::EventsRequest,
+        autopilotpb::CaStatusRequest, autopilotpb::ConfigGetRequest, historypb::TimesRequest,
+        limitspb::ListRequest, migratepb::StatusRequest, migratepb::HashRequest,
+        upgradepb::StatusRequest => ();
+    IfDenied pb::StatusRequest, health::HealthCheckRequest, health::HealthListRequest,
+        Messages<pb::WatchRequest>, Messages<pb::LeaseKeepAliveRequest> => ();
+}

@@ -1,0 +1,125 @@
+//! Records the calls of a v2 session in the audit log.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use services::v2::{
+    Event, Events, Failure, Listing, Method, Path, Probes, Query, Request, Session, Statistics,
+    Suffix,
+};
+use services::{Caller, async_trait};
+
+use super::MemberSession;
+use super::rights::V2Login;
+use crate::audit::{AuditClass, AuditLog, AuditRecord, KeyOperation, Subject};
+use crate::shared::Shared;
+
+pub(super) struct AuditedSession {
+    log: Arc<AuditLog>,
+    session: MemberSession,
+    user: String,
+}
+
+impl AuditedSession {
+    /// Each v2 request logs in anew, so only a failed login is recorded.
+    pub(super) fn start(
+        log: &Arc<AuditLog>,
+        shared: &Shared,
+        caller: &Caller,
+        login: V2Login,
+        session: Result<MemberSession, Failure>,
+    ) -> Result<Self, Failure> {
+        let mut record =
+            AuditRecord::new(log, shared, caller, "v2/Login", Subject::new(AuditClass::IfDenied));
+        record.set_user(&login.user);
+        record.finish_v2(if login.has_failed {
+            Some(&Failure::Denied)
+        } else {
+            session.as_ref().err()
+        });
+        let user = if login.has_failed { String::new() } else { login.user };
+        Ok(Self { log: Arc::clone(log), session: session?, user })
+    }
+
+    fn record(&self, name: &'static str, subject: Subject) -> Box<AuditRecord<'_>> {
+        let MemberSession { shared, caller, .. } = &self.session;
+        let mut record = AuditRecord::new(&self.log, &shared.service, caller, name, subject);
+        record.set_user(&self.user);
+        record
+    }
+
+    /// Users and roles are nodes too. They are not keys, so no excluded prefix hides their changes.
+    fn record_node(
+        &self,
+        name: &'static str,
+        operation: KeyOperation,
+        path: &Path,
+    ) -> Box<AuditRecord<'_>> {
+        let mut subject =
+            Subject::new(if operation.is_write() { AuditClass::Always } else { AuditClass::Read });
+        match *path == Path::key(path.relative()) {
+            true => subject.key(operation, &Bytes::copy_from_slice(path.relative())),
+            false => subject.text("account", path.relative()),
+        };
+        self.record(name, subject)
+    }
+}
+
+#[async_trait]
+impl Session for AuditedSession {
+    async fn apply(&self, request: &Request, suffix: Suffix) -> Result<Event, Failure> {
+        let (name, operation) = match request.method() {
+            Method::Delete => ("v2/Delete", KeyOperation::Delete),
+            Method::Post => ("v2/Post", KeyOperation::Put),
+            _ => ("v2/Put", KeyOperation::Put),
+        };
+        let record = self.record_node(name, operation, &request.path().ok_or(Failure::Denied)?);
+        finish(record, self.session.apply(request, suffix).await)
+    }
+
+    async fn get(&self, query: &Query) -> Result<(Listing, u64), Failure> {
+        finish(
+            self.record_node("v2/Get", KeyOperation::Get, &query.path),
+            self.session.get(query).await,
+        )
+    }
+
+    async fn watch(&self, query: &Query, wait_index: u64) -> Result<(Events, u64), Failure> {
+        let record = self.record_node("v2/Watch", KeyOperation::Watch, &query.path);
+        finish(record, self.session.watch(query, wait_index).await)
+    }
+
+    async fn statistics(&self) -> Result<Statistics, Failure> {
+        finish(
+            self.record("v2/Stats", Subject::new(AuditClass::IfDenied)),
+            self.session.statistics().await,
+        )
+    }
+
+    async fn probe_peers(&self) -> Vec<Probes> {
+        self.session.probe_peers().await
+    }
+
+    fn check_root(&self) -> Result<(), Failure> {
+        finish(
+            self.record("v2/Auth", Subject::new(AuditClass::IfDenied)),
+            self.session.check_root(),
+        )
+    }
+
+    async fn hash(&self, password: &str) -> Result<String, Failure> {
+        self.session.hash(password).await
+    }
+
+    async fn administrator(&self) -> Result<Caller, Failure> {
+        finish(
+            self.record("v2/Members", Subject::new(AuditClass::Always)),
+            self.session.administrator().await,
+        )
+    }
+}
+
+fn finish<T>(mut record: Box<AuditRecord<'_>>, result: Result<T, Failure>) -> Result<T, Failure> {
+    record.finish_v2(result.as_ref().err());
+    result
+}

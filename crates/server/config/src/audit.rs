@@ -1,0 +1,43 @@
+//! The settings of the audit log.
+
+use crate::{BadConfig, LogConfig, LogOutput, Rotation, Settings};
+
+/// The `--audit-log-*` flags.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct AuditConfig {
+    /// `--audit-log-outputs`. Without any, the audit log is off.
+    pub outputs: Vec<LogOutput>,
+    /// The rotation of files, which is that of the main log.
+    pub rotation: Option<Rotation>,
+    /// `--audit-log-reads`
+    pub includes_reads: bool,
+    /// `--audit-log-exclude-prefixes`
+    pub excluded_prefixes: Vec<String>,
+}
+
+impl AuditConfig {
+    pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
+        // An empty prefix, as after a trailing comma, would exclude everything.
+        let words =
+            |flag| settings.text(flag).split(',').map(str::trim).filter(|it| !it.is_empty());
+        let outputs = std::collections::BTreeSet::from_iter(words("audit-log-outputs"));
+        let outputs: Vec<_> = outputs.into_iter().map(LogOutput::named).collect();
+        if outputs.is_empty() {
+            return Ok(Self::default());
+        }
+        let log = LogConfig::from_settings(settings)?;
+        let is_shared =
+            |it: &LogOutput| matches!(it, LogOutput::File(_)) && log.outputs.contains(it);
+        if log.rotation.is_some() && outputs.iter().any(is_shared) {
+            let why = "with rotation, --audit-log-outputs and --log-outputs need different files";
+            return Err(BadConfig::Log(why.to_owned()));
+        }
+        Ok(Self {
+            outputs,
+            rotation: log.rotation,
+            includes_reads: settings.bool("audit-log-reads"),
+            excluded_prefixes: words("audit-log-exclude-prefixes").map(str::to_owned).collect(),
+        })
+    }
+}
