@@ -15,7 +15,7 @@ use services::{Caller, Connection, PayloadKind, Status, Unsent, async_trait};
 use crate::guard::{Guard, HEADERS};
 use crate::json::CallError;
 use crate::source::{Login, Source};
-use crate::{cluster, health, info, keys};
+use crate::{cluster, health, info, keys, times};
 
 /// The path of the page, and the beginning of all other paths.
 pub(crate) const ROOT: &str = "/console/";
@@ -124,6 +124,7 @@ impl Console {
             "sizes" => keys::sizes(&login.client, parse(&text)?).await?,
             "snapshot" => return cluster::snapshot(&login).await,
             "survey" => health::survey(&login).await?,
+            "times" => times::times(&login.client, parse(&text)?).await?,
             "top" => cluster::top(&login, parse(&text)?).await?,
             "tree" => keys::tree(&login.client, parse(&text)?).await?,
             "usage" => keys::usage(&login.client, parse(&text)?).await?,

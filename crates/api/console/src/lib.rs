@@ -34,6 +34,7 @@ mod keys;
 mod local;
 mod ranges;
 mod source;
+mod times;
 
 pub use self::front_end::Console;
 pub use self::local::{ListenError, LocalConsole};

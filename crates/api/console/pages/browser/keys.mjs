@@ -112,6 +112,23 @@ export const editing = {
     await see(page.getByRole("navigation", { name: "Versions" }), "version 1");
   },
 
+  async "a deleted key is found, and the command for its version brings it back"(session) {
+    await put({ "/undo/a": "first" });
+    await etcdctl(["del", "/undo/a"]);
+    await put({ "/undo/a": "second" });
+    await put({ "/undo/ab": "kept" });
+    const page = await session.open("keys?prefix=/undo/");
+    await click(page, "Find deleted keys");
+    await follow(page.getByRole("navigation", { name: "Deleted keys" }), "/undo/a");
+    const versions = page.getByRole("navigation", { name: "Versions" });
+    await see(versions, /Deleted at revision \d+/);
+    const [written = ""] = (await etcdctl(["history", "/undo/a", "-w=json"])).split("\n");
+    if (JSON.parse(written).time) await see(versions, /\d:\d\d:\d\d/);
+    const command = await page.locator("code", { hasText: " rollback " }).innerText();
+    await etcdctl([...command.slice(command.indexOf("rollback ")).split(" "), "--yes"]);
+    assert.deepEqual([await get("/undo/a"), await get("/undo/ab")], ["first", "kept"]);
+  },
+
   async "the deletion of a prefix says the number of keys"(session) {
     await put(Array.from({ length: 30 }, (_, number) => [`/doomed/${number}`, ""]));
     await put({ "/doomed0": "kept" });

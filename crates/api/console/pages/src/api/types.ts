@@ -39,6 +39,8 @@ export interface Calls {
   sizes: [SizesRequest, Sizes];
   usage: [UsageRequest, Usage];
   object: [ObjectRequest, KubernetesObject];
+  /** The Unix time of each revision for which it is known. */
+  times: [{ revisions: Int64[] }, { seconds: Record<Int64, number> }];
   top: [TopRequest, Top];
   quotas: [Record<string, never>, Quotas];
   events: [Record<string, never>, { events: ClusterEvent[] }];

@@ -20,7 +20,7 @@ import {
   Tabs,
 } from "../ui";
 import { WatchControl, WatchProblem } from "./Changes";
-import { useLastVersion } from "./deleted";
+import { before, useDeletions } from "./deleted";
 import { DeleteKey } from "./deletion";
 import { Editor } from "./Editor";
 import { FORMAT_NAMES, formatsOf } from "./formats";
@@ -119,9 +119,17 @@ function Details({ name, current }: { name: string; current: Version | null }) {
     if (!version) return <Empty>The key does not exist{rev && ` at revision ${rev}`}.</Empty>;
     return format && <Value shown={version} format={format} />;
   };
-  const isSearched = useInfo().mode !== "snapshot" && tab === "history" && !current;
-  const deleted = useLastVersion(isSearched ? name : undefined);
-  const newest = useNewest(current ?? deleted.last ?? old.data);
+  const isSearched = useInfo().mode !== "snapshot" && tab === "history";
+  const { found: deletions, error: searchError } = useDeletions(
+    isSearched ? ofKey(key) : undefined,
+  );
+  const deletedAt = current ? undefined : deletions[0]?.mod_revision;
+  const last = useLoad(
+    async (signal) => (deletedAt ? read(key, before(deletedAt), signal) : null),
+    [name, deletedAt],
+  );
+  const error = searchError ?? last.error;
+  const newest = useNewest(current ?? last.data ?? old.data);
   const tabs = [
     { text: "Value", href: place.select({ key: name, rev }), current: tab === "value" },
     {
@@ -148,8 +156,10 @@ function Details({ name, current }: { name: string; current: Version | null }) {
         <Tabs label="Value or history" tabs={tabs} />
         {tab === "value" && formatTabs && <Tabs label="Format" tabs={formatTabs} />}
       </div>
-      {deleted.error && <Notice tone="warning">No history: {deleted.error.message}</Notice>}
-      {tab === "history" && newest && <History name={name} newest={newest} selected={shown} />}
+      {error && <Notice tone="warning">No history: {error.message}</Notice>}
+      {tab === "history" && newest && (
+        <History name={name} newest={newest} selected={shown} deletions={deletions} />
+      )}
       {(tab === "value" || !shown) &&
         (rev ? <Loaded load={old}>{content}</Loaded> : content(current))}
       <div class="padded">

@@ -8,6 +8,7 @@ import { href } from "../router";
 import { useInfo } from "../session";
 import { Button, Command, formatSize, formatTime, Loaded, operands, Panel, plural } from "../ui";
 import { Changes } from "./Changes";
+import { DeletedKeys } from "./DeletedKeys";
 import { DeletePrefix } from "./deletion";
 import { Editor } from "./Editor";
 import { Path, usePlace } from "./place";
@@ -70,6 +71,7 @@ export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
           <Command args={["tree", ...operands(prefix)]} />
         </div>
       </Panel>
+      {isReadable && info.mode !== "snapshot" && <DeletedKeys prefix={prefix} />}
       <Changes prefix={prefix} onEvents={onEvents} />
       {dialog === "create" && (
         <Editor name={firstWritable ?? prefix} base={null} onWritten={created} onClose={close} />

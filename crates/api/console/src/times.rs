@@ -1,0 +1,27 @@
+//! The `times` call: when revisions were written.
+
+use client::Client;
+use port::on_suitable_thread;
+use recovery::times::{RevisionTimes, TimeMap};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::json::CallError;
+
+#[derive(Deserialize)]
+pub(crate) struct TimesRequest {
+    revisions: Vec<String>,
+}
+
+/// Maps each revision whose time is known to its Unix time.
+pub(crate) async fn times(client: &Client, request: TimesRequest) -> Result<Value, CallError> {
+    let encoded = client.revision_times().await?.unwrap_or_default().time_map;
+    let bytes = encoded.len();
+    let decode = move || Ok(RevisionTimes::new(&TimeMap::decode(&encoded)));
+    let times = on_suitable_thread(bytes, decode).await?;
+    let known = request.revisions.into_iter().filter_map(|revision| {
+        let second = times.second_of(revision.parse().ok()?)?;
+        Some((revision, second.into()))
+    });
+    Ok(json!({"seconds": Map::from_iter(known)}))
+}
