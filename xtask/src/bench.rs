@@ -21,6 +21,7 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     proxy …: many watchers behind the gRPC proxy; \
     snapshot …: save and restore a large database; \
     targets …: the goals for speed; neighbours …: a quiet client beside greedy ones; \
+    rollback …: restore many deleted keys; audit …: the cost of the audit log; \
     journal …: etcdd on PostgreSQL beside kine; \
     profile [put|get]: instructions by function; counts …: the work of each request; \
     budgets [--record]: check that work; threads …: CPU time by thread; small …: idle clusters; \
@@ -28,7 +29,7 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
 
 const USAGE: &str = "\
 bench versus|matrix|growth|checks|failover|proxy [--help] [OPTION]…
-       cargo xtask bench snapshot|targets|neighbours|journal [--help] [OPTION]…
+       cargo xtask bench snapshot|targets|neighbours|journal|rollback|audit [--help] [OPTION]…
        cargo xtask bench kubernetes [--dev] [--help] [OPTION]…
        cargo xtask bench profile [put|get|serializable-get|txn|…]
        cargo xtask bench counts|budgets|threads|small [--help] [OPTION]…
@@ -43,7 +44,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         // Our `etcdctl` is needed to add members with `quic` URLs, which etcd's `etcdctl` rejects.
         "matrix" => (&["etcdd", "etcdd-etcdctl"], Some("bench/matrix")),
         "kubernetes" => (&["etcdd"], Some("bench/kubernetes")),
-        "snapshot" | "checks" | "targets" | "section" => {
+        "snapshot" | "rollback" | "audit" | "checks" | "targets" | "section" => {
             (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None)
         }
         "proxy" | "neighbours" | "journal" | "counts" | "budgets" | "threads" | "small" => {

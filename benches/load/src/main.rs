@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use load::{
     checks, counts, failover, growth, journal, kubernetes, matrix, neighbours, proxy, section,
-    single, small, snapshot, targets, threads, training, versus,
+    single, small, snapshot, targets, threads, training, undo, versus,
 };
 use mimalloc::MiMalloc;
 
@@ -33,6 +33,8 @@ enum Command {
     Failover(failover::Failover),
     Snapshot(snapshot::Snapshot),
     Checks(checks::Checks),
+    Rollback(undo::Rollback),
+    Audit(undo::Audit),
     Proxy(proxy::Proxy),
     Growth(growth::Growth),
     Section(section::Section),
@@ -58,6 +60,8 @@ fn main() -> ExitCode {
         Command::Failover(command) => command.run(),
         Command::Snapshot(command) => command.run(),
         Command::Checks(command) => command.run(),
+        Command::Rollback(command) => command.run(),
+        Command::Audit(command) => command.run(),
         Command::Proxy(command) => command.run(),
         Command::Growth(command) => command.run(),
         Command::Section(command) => command.run(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use clap::Args;
-use integration::{Client, Cluster, Etcdctl, Process};
+use integration::{Client, Cluster, Etcdctl};
 
 use crate::figure::{Figure, Goal};
 use crate::fill::fill;
@@ -15,6 +15,7 @@ use crate::pool::Pool;
 use crate::report::Report;
 use crate::runner::{Runner, attempt};
 use crate::side::{ETCD, Side, Tested, names};
+use crate::tool::run;
 use crate::usage::{MIB, Usage};
 use crate::wire::Broken;
 
@@ -32,9 +33,6 @@ const PUT_PAUSE: Duration = Duration::from_millis(2);
 
 /// How long puts are measured without a snapshot.
 const CALM: Duration = Duration::from_secs(20);
-
-/// How often memory is sampled.
-const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 
 /// The share of a processor below which a server has finished its work in the background.
 const IDLE_SHARE: f64 = 0.05;
@@ -132,32 +130,6 @@ pub(crate) fn wait_until_idle(pid: u32) -> Result<(), Broken> {
             return Ok(());
         }
     }
-}
-
-/// What one run of a tool has cost.
-struct Cost {
-    seconds: f64,
-    /// The most resident memory of the tool.
-    tool_mib: f64,
-    /// The most resident memory that the servers had in addition.
-    server_mib: f64,
-}
-
-fn run(command: &mut Command, servers: &[u32]) -> Result<Cost, Broken> {
-    let resident = |pids: &[u32]| Usage::of(pids).map(|usage| usage.resident_bytes as f64 / MIB);
-    let (began, before) = (Instant::now(), resident(servers)?);
-    let mut process = Process::spawn(command, None);
-    let (mut tool_mib, mut server_mib) = (0.0_f64, 0.0_f64);
-    while !process.has_ended() {
-        // The tool can end at any moment, and has no memory then.
-        tool_mib = tool_mib.max(resident(&[process.pid()]).unwrap_or_default());
-        server_mib = server_mib.max(resident(servers)? - before);
-        thread::sleep(SAMPLE_EVERY);
-    }
-    if !process.wait(CALM).map_err(Broken)?.success() {
-        return Err(Broken(format!("{command:?}: {}", process.tail(5))));
-    }
-    Ok(Cost { seconds: began.elapsed().as_secs_f64(), tool_mib, server_mib })
 }
 
 /// Sends one put after the other during some work. Returns their p99 in milliseconds.

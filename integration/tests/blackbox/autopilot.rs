@@ -20,14 +20,14 @@ use integration::{Cluster, Etcdctl, Machine, PATIENCE, Server, eventually};
 use serde_json::Value;
 
 /// Keys of age that protect nothing but these tests. The first one belongs to the recipient.
-const RECIPIENT: &str = "age1zxrynnu90njf529hwl4n8gz5sukt00kkk3ytfjqap7904pv509asjydm5h";
+pub(crate) const RECIPIENT: &str = "age1zxrynnu90njf529hwl4n8gz5sukt00kkk3ytfjqap7904pv509asjydm5h";
 const IDENTITIES: [&str; 2] = [
     "AGE-SECRET-KEY-1DUG5GKY3VZKS40SMN7LZAPA8RQVJ99WFN34V6LLSY2F6KZU0K0FSRS3W2N",
     "AGE-SECRET-KEY-1ME5FV7KH6C8RLU9EL25R26HHHL9WSQX89SMZVGN2XHX6LHUR0FGS2WL338",
 ];
 
 /// Writes the right and the wrong key, with the line ends of Windows.
-fn identity_files(folder: &Path) -> [String; 2] {
+pub(crate) fn identity_files(folder: &Path) -> [String; 2] {
     [0, 1].map(|at| {
         let path = folder.join(format!("identity-{at}"));
         fs::write(&path, format!("# a key\r\n{}\r\n", IDENTITIES[at])).expect("it is writable");

@@ -39,8 +39,8 @@ fn the_tutorial_works() {
 #[test]
 fn deleted_keys_are_recovered_and_alarms_are_cleared() {
     let mut machines = static_cluster();
-    machines.run("m1", "etcdctl snapshot save backup.db && etcdctl del /app/ --prefix");
-    machines.follow_section(RUNBOOK, "Keys were deleted or overwritten");
+    machines.run("m1", "etcdctl del /app/ --prefix");
+    machines.follow_section("operations/rollback.md", "Find and undo a change");
     for (alarm, member, heading) in [
         ("NOSPACE", 0x6304_4e73_c12f_33cd_u64, "The database is full"),
         ("CORRUPT", 0x2612_9ddf_4653_84ed, "The CORRUPT alarm is raised"),

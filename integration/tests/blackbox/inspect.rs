@@ -1,6 +1,9 @@
 //! Runs the commands that only our `etcdctl` has for inspecting keys, against etcdd and etcd.
 
 mod copies;
+mod history;
+mod rollback;
+mod rollback_model;
 mod top;
 
 use integration::{Cluster, Etcdctl, Server, Tools};
@@ -40,6 +43,24 @@ fn rows(ctl: &Etcdctl, arguments: &[&str]) -> Vec<Value> {
 fn fails(ctl: &Etcdctl, arguments: &[&str], text: &str) {
     let error = ctl.attempt(arguments).expect_err("the command fails");
     assert!(error.contains(text), "{arguments:?}: {error}");
+}
+
+/// Runs a command whose words are separated by spaces. Returns its standard output and error.
+#[track_caller]
+fn run(ctl: &Etcdctl, line: &str) -> [String; 2] {
+    let output = ctl.output(&Vec::from_iter(line.split(' ')), "");
+    assert!(output.status.success(), "{line}: {output:?}");
+    [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Waits until the member has a time for its current revision, and returns that time.
+fn recorded_time(ctl: &Etcdctl) -> String {
+    let start = format!("Using revision {} for ", ctl.json(&["get", "k"])["header"]["revision"]);
+    integration::eventually(integration::PATIENCE, "a sample", || {
+        let said = String::from_utf8_lossy(&ctl.output(&["get", "k", "--time=0s"], "").stderr)
+            .into_owned();
+        said.trim().strip_prefix(&start).map(str::to_owned).ok_or(said)
+    })
 }
 
 /// With `--order`, etcd refuses to sort a stream.

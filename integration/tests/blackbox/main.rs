@@ -2,6 +2,7 @@
 //! that are killed, paused, replaced and upgraded.
 
 mod accounts;
+mod audit;
 mod autopilot;
 mod backup;
 mod beside;

@@ -12,6 +12,7 @@ mod kubelet;
 mod migration;
 mod node;
 mod proxy;
+mod rollback;
 mod steps;
 
 use steps::ControlPlane;

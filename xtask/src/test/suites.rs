@@ -60,8 +60,9 @@ const PACKAGING: &[&str] = &["compose::", "dockerfile::", "packages::"];
 /// Container tests that need a server with optional components.
 const OPTIONAL: &[&str] = &["_fjall", "_redb", "_rocksdb", "_sled", "over_quic", "with_raftrs"];
 
-/// Black-box tests of the docs, and of compatibility with released versions.
-const CI_BLACKBOX: &[&str] = &["docs::", "released::", "release_0_1_3"];
+/// Black-box tests of the docs, of rollbacks and the audit log, and of compatibility with released versions.
+const CI_BLACKBOX: &[&str] =
+    &["audit::", "docs::", "inspect::rollback", "released::", "release_0_1_3"];
 
 /// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
 const NOT_IN_CI: &[&str] = &["a_journal", "an_open_cluster", "equal_states"];

@@ -1,0 +1,205 @@
+//! The audit log.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use integration::{Cluster, Etcdctl, succeed};
+use serde_json::Value;
+use tempfile::TempDir;
+
+struct Audited {
+    cluster: Cluster,
+    ctl: Etcdctl,
+    dir: TempDir,
+}
+
+impl Audited {
+    fn start(flags: &[&str]) -> Self {
+        let dir = TempDir::new().expect("a temporary directory");
+        let output = format!("--audit-log-outputs={}/audit.log", dir.path().display());
+        let cluster = Cluster::start_with(1, &[flags, &[&output]].concat());
+        Self { ctl: cluster.own_etcdctl(), cluster, dir }
+    }
+
+    /// Runs commands. One that starts with `!` must fail.
+    fn run(&self, lines: &[&str]) {
+        for line in lines {
+            let result = self.ctl.attempt(&Vec::from_iter(line.trim_start_matches('!').split(' ')));
+            assert_eq!(result.is_err(), line.starts_with('!'), "{line}: {result:?}");
+        }
+    }
+
+    fn curl(&self, path: &str, arguments: &[&str]) -> String {
+        succeed(
+            Command::new("curl")
+                .arg("-sS")
+                .args(arguments)
+                .arg(self.cluster.endpoints().remove(0) + path),
+        )
+    }
+
+    /// Stops the member, and returns the main fields of each record.
+    fn records(mut self) -> Vec<String> {
+        self.cluster.members[0].terminate();
+        let file = self.dir.path().join("audit.log");
+        assert_eq!(file.metadata().expect("it exists").permissions().mode() & 0o777, 0o600);
+        let text = fs::read_to_string(file).expect("it is readable");
+        assert!(!text.contains("secret") && !text.contains("c2VjcmV0"), "{text}");
+        let summary = |line: &str| {
+            let it: Value = serde_json::from_str(line).expect(line);
+            assert!(it["time"].is_string() && line.contains("\"client\":\"127."), "{line}");
+            let keys = it["keys"]
+                .as_array()
+                .expect(line)
+                .iter()
+                .map(|key| format!(" {}:{}", key["op"], key["key"]));
+            format!(
+                "{}@{}{} {} {}",
+                it["user"],
+                it["operation"],
+                String::from_iter(keys),
+                it["result"],
+                it["revision"]
+            )
+            .replace('"', "")
+        };
+        text.lines().map(summary).collect()
+    }
+}
+
+#[track_caller]
+fn check_contains(records: &[String], expected: &[&str]) {
+    for record in expected {
+        assert!(records.iter().any(|it| it == record), "{record} is not in {records:#?}");
+    }
+}
+
+#[test]
+fn writes_are_logged_on_each_front_end_unless_they_are_excluded() {
+    let it =
+        Audited::start(&["--audit-log-exclude-prefixes=/x/,", "--enable-v2", "--enable-console"]);
+    it.run(&["put a\nb secret", "get a", "put /x/1 v", "del /x/ --prefix", "del /x/ --from-key"]);
+    it.ctl.run_with_input(
+        &["txn"],
+        "value(\"c\") = \"secret\"\n\nput then v\n\nput else secret\nput /x/2 v\nget c\n\n",
+    );
+    let put = r#"{"key":"aw==","value":"c2VjcmV0"}"#;
+    it.curl("/v3/kv/put", &["-d", put]);
+    it.curl("/console/api/v3/kv/put", &["--json", put, "-H", "x-console: 1"]);
+    it.curl("/v3/lock/unlock", &["-d", r#"{"key":"aw=="}"#]);
+    it.curl("/v2/keys/old", &["-XPUT", "-d", "value=secret"]);
+    it.run(&[
+        "!put k v --lease=1",
+        "compaction 2",
+        &format!("snapshot save {}/db", it.dir.path().display()),
+    ]);
+    let expected = [
+        "@KV/Put put:a\\nb ok 2",
+        "@KV/DeleteRange delete:/x/ ok 5",
+        "@KV/Txn put:else ok 6",
+        "@KV/Put put:k ok 7",
+        "@KV/Put put:k ok 8",
+        "@Lock/Unlock delete:k ok 9",
+        "@v2/Put put:/old ok null",
+        "@KV/Put put:k failed null",
+        "@KV/Compact ok 9",
+        "@Maintenance/Snapshot ok 9",
+    ];
+    assert_eq!(it.records(), expected);
+}
+
+#[test]
+fn logins_and_denials_are_logged_without_passwords() {
+    let it = Audited::start(&["--audit-log-exclude-prefixes=k", "--enable-v2"]);
+    it.run(&[
+        "user add root:secret",
+        "user add app:secret",
+        "auth enable",
+        "!get k --user=app:wrong-secret",
+        "!get k --user=secret:app",
+        "!get k --auth-jwt-token=secret.1",
+        "!get k --user=app:secret",
+        "!watch k --user=app:secret",
+        "!quota list --user=app:secret",
+        "!lease keep-alive --once 1",
+    ]);
+    it.curl("/v2/keys/old", &["-XPUT", "-u", "root:secret"]);
+    it.curl("/v2/keys/old", &["-u", "app:secret"]);
+    it.run(&["auth disable --user=root:secret"]);
+    check_contains(
+        &it.records(),
+        &[
+            "@Auth/UserAdd ok 1",
+            "app@Auth/Authenticate ok 1",
+            "app@Auth/Authenticate denied null",
+            "@Auth/Authenticate denied null",
+            "@KV/Range get:k denied null",
+            "app@KV/Range get:k denied null",
+            "app@Watch/Watch watch:k denied null",
+            "app@Limits/List denied null",
+            "@Lease/LeaseKeepAlive denied null",
+            "root@v2/Put put:/old ok null",
+            "app@v2/Login denied null",
+            "root@Auth/AuthDisable ok 1",
+        ],
+    );
+}
+
+#[test]
+fn reads_are_logged_on_request() {
+    let it = Audited::start(&["--audit-log-reads"]);
+    it.run(&["put k secret", "history k"]);
+    check_contains(&it.records(), &["@KV/Range get:k ok 2", "@Watch/Watch watch:k ok 2"]);
+}
+
+/// Writes about 10 MB of records, in 20 transactions.
+fn flood(ctl: &Etcdctl) {
+    let lines = (0..128 * 20).map(|at| format!("{{\"key\":\"{at:04000}\",\"value\":\"\"}}\n"));
+    ctl.run_with_input(&["import", "-"], &String::from_iter(lines));
+}
+
+#[test]
+fn rotation_loses_no_record() {
+    let mut it =
+        Audited::start(&["--enable-log-rotation", r#"--log-rotation-config-json={"maxsize":1}"#]);
+    let mut client = it.cluster.client();
+    for _ in 0..600 {
+        client.put(&"k".repeat(4_000), "").expect("the put succeeds");
+    }
+    it.cluster.members[0].terminate();
+    let files = fs::read_dir(it.dir.path())
+        .expect("it exists")
+        .map(|file| fs::read_to_string(file?.path()));
+    let files: Vec<String> = files.collect::<Result<_, _>>().expect("they are readable");
+    assert_eq!((files.len(), files.concat().lines().count()), (3, 600));
+}
+
+#[test]
+fn a_blocked_or_full_output_drops_and_counts_records() {
+    let dir = TempDir::new().expect("a temporary directory");
+    let pipe = dir.path().join("pipe").display().to_string();
+    succeed(Command::new("mkfifo").arg(&pipe));
+    let _clusters =
+        [(&pipe[..], "too slow"), ("/dev/full", "No space left")].map(|(output, why)| {
+            let mut cluster = Cluster::start_with(1, &["--audit-log-outputs", output]);
+            flood(&cluster.own_etcdctl());
+            cluster.members[0].wait_for_log(&["dropped audit records", why]);
+            let (_, metrics) = cluster.client().page("/metrics").expect("the member responds");
+            let dropped = metrics
+                .lines()
+                .find_map(|it| it.strip_prefix("etcdd_audit_records_dropped_total "));
+            assert!(dropped.is_some_and(|count| count != "0"), "{dropped:?}");
+            cluster
+        });
+    let (mut lines, mut accounted) =
+        (BufReader::new(File::open(pipe).expect("it exists")).lines(), 0);
+    while accounted < 20 {
+        let line = lines.next().expect("the pipe is open").expect("it is readable");
+        accounted += serde_json::from_str::<Value>(&line).expect("it is JSON")["dropped"]
+            .as_u64()
+            .unwrap_or(1);
+    }
+    assert_eq!(accounted, 20);
+}

@@ -1,0 +1,168 @@
+//! `rollback`: its guards, its sources, and its plan files.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use integration::{Etcdctl, PATIENCE, Server, succeed};
+
+use super::{etcd, etcdd, fails, fill, recorded_time, rows, run, start};
+use crate::autopilot::{RECIPIENT, identity_files};
+
+fn contents(ctl: &Etcdctl) -> String {
+    ctl.run(&["get", "", "--prefix"]).trim().replace('\n', " ")
+}
+
+/// Runs the command that a rollback has printed, as a shell reads it.
+fn undo(ctl: &Etcdctl, said: &str) {
+    let command = said.lines().find_map(|line| line.strip_prefix("To undo: etcdctl")).expect(said);
+    succeed(Command::new("bash").args(["-c", &format!("echo y | \"$0\"{command}")]).arg(&ctl.path));
+}
+
+#[test]
+fn a_small_rollback_is_one_transaction_and_prints_its_undo() {
+    for (_cluster, ctl) in [etcdd(), etcd(&[])] {
+        fill(&ctl, [("-'\t$x/gone", "1"), ("/a/changed", "1"), ("/b", "1")]);
+        fill(&ctl, [("/a/changed", "2"), ("/a/new", "2"), ("/b", "2")]);
+        run(&ctl, "del --prefix -- -");
+        let before = contents(&ctl);
+        let [plan, said] = run(&ctl, "rollback --rev=2 --yes -- /a/ /a/c -'\t$x/");
+        assert_eq!(plan, "restore  -'\\t$x/gone\nrevert   /a/changed\ndelete   /a/new\n");
+        assert!(said.contains("3 written, 0 already done, 0 left alone, at revision 5"), "{said}");
+        assert_eq!(contents(&ctl), "-'\t$x/gone 1 /a/changed 1 /b 2");
+        undo(&ctl, &said);
+        assert_eq!(contents(&ctl), before);
+    }
+}
+
+#[test]
+fn nothing_is_written_without_a_scope_a_revision_and_consent() {
+    let (_cluster, ctl) = etcdd();
+    fill(&ctl, [("a", "1"), ("ab", "1")]);
+    fails(&ctl, &["rollback", "--rev=1", "-y"], "--all for the whole keyspace");
+    fails(&ctl, &["rollback", "a", "", "--rev=1", "-y"], "--all for the whole keyspace");
+    fails(&ctl, &["rollback", "a", "-y"], "rollback needs --rev");
+    fails(&ctl, &["rollback", "a", "--rev=9", "-y"], "future revision");
+    fails(&ctl, &["rollback", "a", "--rev=1", "--from-backup=", "-y"], "empty string");
+    fails(&ctl, &["rollback", "a", "--rev=1"], "not confirmed");
+    assert_eq!(rows(&ctl, &["rollback", "--all", "--rev=1", "--dry-run", "-y"]).len(), 2);
+    assert_eq!(contents(&ctl), "a 1 ab 1");
+    run(&ctl, "rollback a --exact --rev=1 -y");
+    assert_eq!(contents(&ctl), "ab 1");
+}
+
+#[test]
+fn a_key_that_changes_after_the_plan_is_reported_and_left_alone() {
+    let (_cluster, ctl) = etcdd();
+    fill(&ctl, [("/a", "1"), ("/b", "1")]);
+    run(&ctl, "del / --prefix");
+    let mut rollback = ctl.spawn(&["rollback", "/", "--rev=2"]);
+    rollback.wait_for_line("are atomic", PATIENCE).expect("it has planned");
+    run(&ctl, "put /a newer");
+    rollback.tell("y");
+    rollback.wait_for_line("conflict /a", PATIENCE).expect("it reports the key");
+    assert_eq!(rollback.wait(PATIENCE).expect("it exits").code(), Some(1));
+    assert_eq!(contents(&ctl), "/a newer /b 1");
+}
+
+#[test]
+fn leased_keys_are_listed_and_never_outlive_their_lease() {
+    let (_cluster, ctl) = etcdd();
+    let [alive, ended] = ["/alive", "/ended"].map(|key| {
+        let id =
+            format!("{:x}", ctl.json(&["lease", "grant", "3600"])["ID"].as_u64().expect("an ID"));
+        ctl.run(&["put", key, "1", "--lease", &id]);
+        id
+    });
+    run(&ctl, "del /alive");
+    ctl.run(&["lease", "revoke", &ended]);
+    assert_eq!(run(&ctl, "rollback / --rev=3 -y")[0].matches("(leased;").count(), 2);
+    let [plan, _] = run(&ctl, "rollback / --rev=3 -y --include-leased");
+    assert_eq!(plan, "restore  /alive\nskip     /ended  (its lease has ended)\n");
+    assert_eq!(rows(&ctl, &["export"])[0]["lease"], format!("{alive:0>16}"));
+}
+
+#[test]
+fn a_stopped_rollback_is_resumed_and_undone_from_its_file_after_a_compaction() {
+    let (cluster, ctl) = etcdd();
+    fill(&ctl, (0..10).map(|at| (format!("/{at}"), "v")));
+    run(&ctl, "del / --prefix");
+    run(&ctl, "quota set / --keys=4");
+    let file = cluster.path().join("plan").display().to_string();
+    fails(
+        &ctl,
+        &["rollback", "/", "--rev=2", "-y", "--max-txn-ops=2", "--plan-file", &file],
+        "Stopped: 4 written",
+    );
+    assert_eq!(fs::metadata(&file).expect("it is saved").permissions().mode() & 0o777, 0o600);
+    let (_other_cluster, other) = etcdd();
+    fails(&other, &["rollback", "--resume", &file, "-y"], "another cluster");
+
+    for line in ["quota delete /", "del /0", "put /1 newer", "compaction 7"] {
+        run(&ctl, line);
+    }
+    let [_, said] = run(&ctl, &format!("rollback -y --resume {file}"));
+    assert_eq!(contents(&ctl), "/1 newer /2 v /3 v /4 v /5 v /6 v /7 v /8 v /9 v");
+    undo(&ctl, &format!("{} --plan-file {file}.undo", said.trim_end()));
+    assert_eq!(contents(&ctl), "/1 newer");
+}
+
+#[test]
+fn lower_server_limits_never_split_an_atomic_rollback() {
+    let (cluster, ctl) = start(Server::under_test(), 1, &["--max-txn-ops=3"]);
+    fill(&ctl, (0..10).map(|at| (format!("/{at}"), "v")));
+    fails(&ctl, &["rollback", "/", "--rev=1", "-y"], "lower --max-txn-ops");
+    assert_eq!(rows(&ctl, &["export"]).len(), 10);
+    run(
+        &ctl,
+        &format!(
+            "rollback / --rev=1 -y --max-txn-ops=9 --plan-file={}/plan",
+            cluster.path().display()
+        ),
+    );
+    assert_eq!(contents(&ctl), "");
+}
+
+#[test]
+fn compacted_keys_come_from_a_snapshot_or_from_encrypted_backups() {
+    let (cluster, ctl) = etcdd();
+    let (dir, [identity, _]) = (cluster.path().display(), identity_files(cluster.path()));
+    let save = format!("backup save {dir}/backups --encrypt-to={RECIPIENT}");
+    for line in ["put k first", &format!("snapshot save {dir}/db"), &save, "put k second"] {
+        run(&ctl, line);
+    }
+    let time = recorded_time(&ctl);
+    for line in ["del k", &save, "compaction 4", &format!("{save} --full")] {
+        run(&ctl, line);
+    }
+    fails(&ctl, &["rollback", "k", "--time", &time], "pass --from-backup");
+    let flags = format!("{dir}/backups --identity-file={identity} --time={time}");
+    run(&ctl, &format!("rollback k -y --from-backup={flags}"));
+    assert_eq!(contents(&ctl), "k second");
+    run(&ctl, &format!("rollback k -y --from-snapshot={dir}/db"));
+    assert_eq!(contents(&ctl), "k first");
+    let offline = format!("get k --snapshot={flags}");
+    assert_eq!(succeed(Command::new(&ctl.path).args(offline.split(' '))), "k\nsecond\n");
+}
+
+#[test]
+fn permission_for_the_keys_is_enough() {
+    for (_cluster, mut ctl) in [etcdd(), etcd(&[])] {
+        for line in [
+            "put k 1",
+            "del k",
+            "user add root:pw",
+            "user add app:pw",
+            "role add app",
+            "role grant-permission app readwrite k",
+            "user grant-role app app",
+            "auth enable",
+        ] {
+            run(&ctl, line);
+        }
+        ctl.flags.push("--user=app:pw".to_owned());
+        fails(&ctl, &["rollback", "k", "--rev=2", "-y"], "permission denied");
+        assert!(!run(&ctl, "rollback k --exact --rev=2 -y")[1].contains(":pw"));
+        assert_eq!(rows(&ctl, &["history", "k"]).len(), 3);
+    }
+}

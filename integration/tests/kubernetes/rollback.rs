@@ -1,0 +1,115 @@
+//! A deleted namespace is found in the audit log and brought back, while etcdd and the API server
+//! keep running. The commands are those of `docs/operations/rollback.md`.
+
+use integration::eventually;
+use rustix::process::Signal;
+
+use crate::kubelet::{API_SERVER, ETCD};
+use crate::node::{Node, STEP_TIMEOUT, finish};
+use crate::steps::{ControlPlane, etcdctl};
+
+const MANAGER: &str = "kube-controller-manager";
+const GUIDE: &str = include_str!("../../../docs/operations/rollback.md");
+const OBJECTS: &str = "get -n shop configmaps,secrets,serviceaccounts,deployments,replicasets,pods \
+    --no-headers -o custom-columns=KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,DATA:.data";
+
+#[test]
+fn a_deleted_namespace_returns_from_the_history_and_from_an_encrypted_backup() {
+    let mut plane = ControlPlane::prepare(1);
+    plane.edit_manifests(
+        ETCD,
+        "    - etcd\n",
+        "    - etcd\n    - --audit-log-outputs=/var/lib/etcd/audit.log\n",
+    );
+    for component in [ETCD, API_SERVER] {
+        plane.first().start(component);
+        plane.first().wait_until_ready(component);
+    }
+    start_manager(&mut plane);
+    let objects = create_objects(plane.node(0));
+    shell(plane.node(0), "age-keygen -o key");
+    let save = "etcdctl backup save backups --encrypt-to $(age-keygen -y key)";
+    let compact = "etcdctl compaction $(etcdctl get k -w json | jq .header.revision)";
+
+    for (prepare, source) in [
+        ("true".to_owned(), ""),
+        (format!("{save}; {compact}"), "--from-backup backups --identity-file key"),
+    ] {
+        let node = plane.node(0);
+        shell(node, save);
+        node.run(&node.kubectl("delete namespace shop"));
+        let watch = node.spawn(node.kubectl("get namespaces --watch").split_whitespace());
+        watch.wait_for_line("kube-system", STEP_TIMEOUT).expect("the watch starts");
+        plane.first().stop(MANAGER, Signal::TERM);
+
+        let node = plane.node(0);
+        shell(node, &prepare);
+        let revision = revision_before_deletion(node);
+        let script = block_with("REV=4711").replace("REV=4711", &format!("REV={revision}"));
+        shell(
+            node,
+            &script.replace("etcdctl rollback", &format!("etcdctl rollback --yes {source}")),
+        );
+        watch
+            .wait_for_line_with(&["shop", "Active"], STEP_TIMEOUT)
+            .expect("watchers see it return");
+
+        start_manager(&mut plane);
+        let node = plane.node(0);
+        wait_for_garbage_collection(node);
+        assert_eq!(node.run(&node.kubectl(OBJECTS)), objects);
+    }
+    assert!(!plane.first().pod(ETCD).has_ended() && !plane.first().pod(API_SERVER).has_ended());
+}
+
+fn start_manager(plane: &mut ControlPlane) {
+    let flags = "--kubeconfig=/etc/kubernetes/super-admin.conf --secure-port=0 \
+        --leader-elect=false \
+        --controllers=namespace,garbagecollector,serviceaccount,deployment,replicaset";
+    plane.first().spawn(MANAGER, [MANAGER].into_iter().chain(flags.split(' ')));
+}
+
+fn create_objects(node: &Node) -> String {
+    for object in [
+        "namespace shop",
+        "configmap prices --from-literal=tea=3",
+        "secret generic login --from-literal=password=tea",
+        "deployment web --image=localhost/web --replicas=2",
+    ] {
+        node.run(&node.kubectl(&format!("create -n shop {object}")));
+    }
+    eventually(STEP_TIMEOUT, "the pods", || {
+        let objects = node.run(&node.kubectl(OBJECTS));
+        if objects.matches("Pod ").count() == 2 { Ok(objects) } else { Err(objects) }
+    })
+}
+
+/// The first put creates the namespace, and the second one marks it as terminating.
+fn revision_before_deletion(node: &Node) -> i64 {
+    let listed = eventually(STEP_TIMEOUT, "the audit record of the deletion", || {
+        let listed = shell(node, block_with("select(.key == \"/registry/namespaces/shop\")"));
+        if listed.trim_end().ends_with("delete") { Ok(listed) } else { Err(listed) }
+    });
+    assert!(listed.contains("kube-apiserver-etcd-client"), "{listed}");
+    let life: Vec<&str> =
+        listed.lines().rev().skip(1).take_while(|it| it.ends_with("put")).collect();
+    let marked = life[life.len() - 2].split(' ').next().and_then(|it| it.parse::<i64>().ok());
+    marked.expect("a line starts with a revision") - 1
+}
+
+/// A foreground deletion ends only when the garbage collector has started and has seen all objects.
+fn wait_for_garbage_collection(node: &Node) {
+    node.run(&node.kubectl("create -n shop configmap probe"));
+    node.run(&node.kubectl("delete -n shop configmap probe --cascade=foreground"));
+}
+
+fn block_with(text: &str) -> &'static str {
+    let mut blocks = GUIDE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    blocks.find(|block| block.contains(text)).expect("the guide has this command")
+}
+
+fn shell(node: &Node, script: &str) -> String {
+    let script = format!("cd /run; etcdctl() {{ {}; }}\n{script}", etcdctl("\"$@\""));
+    finish(node.spawn(["bash", "-eo", "pipefail", "-c", &script]))
+        .unwrap_or_else(|error| panic!("{script}\n{error}"))
+}
