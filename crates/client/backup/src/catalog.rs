@@ -76,7 +76,7 @@ pub async fn times(store: &Store) -> Result<TimeMap, Error> {
     let catalog = Catalog::read(store).await?;
     let mut all =
         stream::iter(&catalog.numbers).map(|it| catalog.manifest(*it)).buffered(READS_MAX);
-    let (mut map, mut previous) = (TimeMap::default(), None::<Manifest>);
+    let (mut slices, mut previous) = (Vec::new(), None::<Manifest>);
     while let Some(read) = all.next().await {
         let backup = match read {
             Err(ReadFailure::Damaged(_)) => continue,
@@ -87,14 +87,14 @@ pub async fn times(store: &Store) -> Result<TimeMap, Error> {
                 || catalog.is_before_gap(previous.number)
         });
         if is_other_history || backup.kind == BackupKind::NewHistory {
-            map = TimeMap::default();
+            slices.clear();
         }
         let invalid =
             |error| Error::new(format!("backup {} has invalid times: {error}", backup.number));
-        map.join(&TimeMap::decode(&STANDARD.decode(&backup.extension.times).map_err(invalid)?));
+        slices.push(TimeMap::decode(&STANDARD.decode(&backup.extension.times).map_err(invalid)?));
         previous = Some(backup);
     }
-    Ok(map)
+    Ok(TimeMap::joined(&slices))
 }
 
 /// The names in a store at one time. Names that this crate does not create are left out.

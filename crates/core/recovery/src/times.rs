@@ -140,12 +140,19 @@ impl TimeMap {
         self.samples().take(end + 1).skip(before.saturating_sub(1)).collect()
     }
 
-    /// Appends what a later map of the same history adds. The size limit does not apply.
-    pub fn join(&mut self, later: &Self) {
-        let end = self.last().map(|last| (last.revision, last.second));
-        for sample in later.samples().skip_while(|it| Some((it.revision, it.second)) <= end) {
-            self.append(sample);
+    /// Joins consecutive slices of one history. They may overlap. The size limit does not apply.
+    #[must_use]
+    pub fn joined(slices: &[Self]) -> Self {
+        let mut map = Self::default();
+        for (at, slice) in slices.iter().enumerate() {
+            // A slice can end in the middle of a second, which the next one completes.
+            let mut next = slices.get(at + 1).into_iter().flat_map(Self::samples);
+            let superseded = slice.last().filter(|last| next.any(|it| it.second == last.second));
+            let end = map.last().map(|last| (last.revision, last.second));
+            let added = slice.samples().skip_while(|it| Some((it.revision, it.second)) <= end);
+            added.filter(|it| Some(*it) != superseded).for_each(|sample| map.append(sample));
         }
+        map
     }
 
     /// The revision at the start of a second.

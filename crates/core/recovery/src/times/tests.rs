@@ -89,8 +89,13 @@ fn damage_only_shortens_the_map() {
 fn slices_join_to_the_whole_map() {
     let whole = map(&[(100, 1), (101, 5), (500, 5), (501, 9), (300, 12), (301, 20)]);
     for cut in 1..20 {
-        let mut joined = whole.slice(1..=cut);
-        joined.join(&whole.slice(cut + 1..=20));
+        let joined = TimeMap::joined(&[whole.slice(1..=cut), whole.slice(cut + 1..=20)]);
         assert!(joined.samples().eq(whole.samples()), "{cut}");
     }
+}
+
+#[test]
+fn a_later_slice_completes_a_second() {
+    let slices = [map(&[(100, 1), (101, 2)]), map(&[(100, 1), (101, 3), (102, 4)])];
+    assert_eq!(TimeMap::joined(&slices).revision_at(101), Ok(3));
 }
