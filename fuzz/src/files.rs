@@ -9,6 +9,7 @@ use fastrand::Rng;
 use raftlog::Opened;
 use raftlog_wal::Wal;
 use raftlog_wal::files::{Files, SimulatedDisk};
+use recovery::times::{RevisionTimes, TimeMap, TimeSample};
 use serde_json::json;
 use tempfile::NamedTempFile;
 use units::{Entry, Index};
@@ -203,4 +204,25 @@ pub(crate) fn check_manifest(input: &[u8]) -> bool {
     let again = backup::fuzzing::decode(&backup::fuzzing::encode(&manifest));
     assert_eq!(again.map(|again| again.to_json()), Ok(manifest.to_json()));
     true
+}
+
+pub(crate) fn time_map(random: &mut Rng) -> Vec<u8> {
+    let samples = (0..random.i64(1..20)).map(|at| TimeSample::new(random.i64(at..at + 8), at / 2));
+    TimeMap::from_iter(samples).as_bytes().to_vec()
+}
+
+/// A map survives being written and read, and offers only revisions that it contains.
+pub(crate) fn check_time_map(input: &[u8]) -> bool {
+    let map = TimeMap::decode(input);
+    assert_eq!(TimeMap::decode(map.as_bytes()), map);
+    let times = RevisionTimes::new(&map);
+    for probe in 0..30 {
+        for revision in
+            [map.revision_at(probe), map.revision_counted_back(probe)].into_iter().flatten()
+        {
+            assert!(map.samples().any(|sample| sample.revision == revision));
+        }
+        assert!(times.second_of(probe).is_none_or(|at| map.samples().any(|it| it.second == at)));
+    }
+    !input.is_empty() && map.as_bytes() == input
 }

@@ -16,6 +16,7 @@ pub const TARGETS: &[Target] = &[
     target("manifests", files::manifest, files::check_manifest),
     target("native-peers", peers::native_stream, peers::check_native_stream),
     target("revocations", certificates::revocations, tls::fuzzing::is_revocation_list),
+    target("time-maps", files::time_map, files::check_time_map),
     target("timelines", peers::timeline, peers::check_timeline),
     target("tokens", requests::token, requests::check_token),
     target("v2-forms", requests::form, requests::check_form),

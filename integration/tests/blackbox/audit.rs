@@ -101,6 +101,7 @@ fn writes_are_logged_on_each_front_end_unless_they_are_excluded() {
         "@KV/Txn put:else ok 6",
         "@KV/Put put:k ok 7",
         "@KV/Put put:k ok 8",
+        "@KV/DeleteRange delete:k ok 9",
         "@Lock/Unlock delete:k ok 9",
         "@v2/Put put:/old ok null",
         "@KV/Put put:k failed null",
@@ -154,6 +155,43 @@ fn reads_are_logged_on_request() {
     check_contains(&it.records(), &["@KV/Range get:k ok 2", "@Watch/Watch watch:k ok 2"]);
 }
 
+#[test]
+fn a_deleted_file_returns_and_only_the_author_of_a_revision_has_changed_it() {
+    let mut it = Audited::start(&[]);
+    let file = it.dir.path().join("audit.log");
+    fs::remove_file(&file).expect("it exists");
+    it.run(&["put k v", "del k", "del k", "!user grant-role app:secret root"]);
+    it.ctl.run_with_input(&["txn"], "\ndel k\n\n\n");
+    it.cluster.members[0].terminate();
+    let text = fs::read_to_string(file).expect("it was created again");
+    let changes = text.lines().map(|line| line.contains("\"changed\":true"));
+    assert!(changes.eq([true, true, false, false, false]) && !text.contains("secret"), "{text}");
+}
+
+#[test]
+fn a_full_file_keeps_whole_lines_and_a_blocked_output_delays_no_other() {
+    let dir = TempDir::new().expect("a temporary directory");
+    let [small, pipe] = ["small", "pipe"].map(|name| dir.path().join(name).display().to_string());
+    let outputs = format!("--audit-log-outputs={small}/log,{pipe}");
+    let mut cluster = Cluster::prepare(integration::Server::under_test(), 1, &[&outputs]);
+    let script = format!(
+        "mkfifo {pipe}; mkdir {small}; mount -t tmpfs -o size=1200k none {small}; exec \"$@\""
+    );
+    cluster.members[0].run_by(&["unshare", "--mount", "sh", "-ec", &script, "sh"]);
+    cluster.start_all();
+    flood(&cluster.own_etcdctl());
+    let log = File::open(format!("/proc/{}/root{small}/log", cluster.members[0].process().pid()));
+    cluster.members[0].terminate();
+    cluster.members[0].wait_for_log(&["dropped audit records", "too slow"]);
+    let text = std::io::read_to_string(log.expect("it exists")).expect("it is readable");
+    assert_eq!(text.lines().map(records_in).sum::<u64>(), 20);
+}
+
+/// The number of calls that a line accounts for.
+fn records_in(line: &str) -> u64 {
+    serde_json::from_str::<Value>(line).expect("it is JSON")["dropped"].as_u64().unwrap_or(1)
+}
+
 /// Writes about 10 MB of records, in 20 transactions.
 fn flood(ctl: &Etcdctl) {
     let lines = (0..128 * 20).map(|at| format!("{{\"key\":\"{at:04000}\",\"value\":\"\"}}\n"));
@@ -197,9 +235,7 @@ fn a_blocked_or_full_output_drops_and_counts_records() {
         (BufReader::new(File::open(pipe).expect("it exists")).lines(), 0);
     while accounted < 20 {
         let line = lines.next().expect("the pipe is open").expect("it is readable");
-        accounted += serde_json::from_str::<Value>(&line).expect("it is JSON")["dropped"]
-            .as_u64()
-            .unwrap_or(1);
+        accounted += records_in(&line);
     }
     assert_eq!(accounted, 20);
 }

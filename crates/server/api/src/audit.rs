@@ -1,7 +1,7 @@
 //! The audit log: who has done what, as JSON lines.
 //!
 //! A call starts an [`AuditRecord`] before its handler consumes the request, and finishes it with
-//! the result. The line goes into a bounded buffer, which the program writes to its outputs. A call
+//! the result. The line goes into a bounded buffer for each output, which the program drains. A call
 //! never waits for that: if the buffer is full, the record is dropped and counted.
 //!
 //! `subject.rs` copies named fields from each request, so no value, password or token can reach a
@@ -12,6 +12,7 @@ mod record;
 mod subject;
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use self::line::JsonLine;
 pub(crate) use self::record::AuditRecord;
 pub(crate) use self::subject::{AuditClass, KeyOperation, Subject};
 
-/// Lines that wait for the outputs. This is about 20,000 puts.
+/// Lines that wait for an output. This is about 20,000 puts.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// Which calls are audited, besides logins, denials and administrative calls.
@@ -35,22 +36,35 @@ pub struct AuditFilter {
     pub excluded_prefixes: Vec<Vec<u8>>,
 }
 
-/// The records that are not written yet.
-#[derive(Debug, Default)]
+/// The audit log of a member.
+#[derive(Debug)]
 pub struct AuditLog {
     filter: AuditFilter,
+    queues: Vec<Arc<AuditQueue>>,
+}
+
+/// The records that one output has not taken yet.
+#[derive(Debug, Default)]
+pub struct AuditQueue {
     lines: Mutex<Vec<u8>>,
     has_lines: Condvar,
     dropped: AtomicU64,
 }
 
 impl AuditLog {
-    /// An empty log.
+    /// A log that puts each record into all of these queues.
     #[must_use]
-    pub fn new(filter: AuditFilter) -> Self {
-        Self { filter, ..Self::default() }
+    pub fn new(filter: AuditFilter, queues: Vec<Arc<AuditQueue>>) -> Self {
+        Self { filter, queues }
     }
 
+    pub(crate) fn show(&self, page: &mut Page) {
+        let dropped: u64 = self.queues.iter().map(|queue| queue.dropped()).sum();
+        page.add("etcdd_audit_records_dropped_total", &[], dropped);
+    }
+}
+
+impl AuditQueue {
     /// Replaces `lines` with the waiting ones. Blocks for up to `wait` if there are none.
     pub fn take(&self, lines: &mut Vec<u8>, wait: Duration) {
         lines.clear();
@@ -78,10 +92,6 @@ impl AuditLog {
         let mut line = JsonLine::start("audit/Dropped");
         line.number("dropped", records);
         line.end()
-    }
-
-    pub(crate) fn show(&self, page: &mut Page) {
-        page.add("etcdd_audit_records_dropped_total", &[], self.dropped());
     }
 
     fn push(&self, line: &[u8]) {

@@ -66,7 +66,7 @@ mod shared;
 mod telemetry;
 
 pub use crate::http::metrics_page::{Feature, ProgramInfo};
-pub use audit::{AuditFilter, AuditLog};
+pub use audit::{AuditFilter, AuditLog, AuditQueue};
 pub use calls::{Permission, needed};
 pub use error::of_host as status_of;
 pub use member::Api;

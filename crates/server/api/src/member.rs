@@ -231,8 +231,6 @@ impl Api {
             // Such a call may have written already, so its client must not repeat it.
             shared.diversion = Arc::default();
             shared.terminator.stop_delay = Some(LOCK_STOP_DELAY);
-            // The lock or election call has its own record.
-            shared.audit_log = None;
         }
         let shared = || shared.clone();
         Services::with_history_of(Arc::new(Table {

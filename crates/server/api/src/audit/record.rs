@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use super::AuditLog;
 use super::line::JsonLine;
-use super::subject::{AuditClass, Audited, KeyAccess, Subject};
+use super::subject::{AuditClass, Audited, KeyAccess, KeyOperation, Subject};
 use crate::shared::Shared;
 
 /// A call in progress. It is logged when it is dropped, so a canceled write is logged too.
@@ -44,7 +44,7 @@ impl Shared {
         request: &dyn Audited,
     ) -> Option<Box<AuditRecord<'a>>> {
         let log = self.audit_log.as_ref()?;
-        Some(AuditRecord::new(log, self, caller, path, request.subject(path)))
+        Some(AuditRecord::new(log, self, caller, path, request.subject()))
     }
 }
 
@@ -107,13 +107,18 @@ impl<'a> AuditRecord<'a> {
             subject.add_txn(&txn, Some(response));
             subject.details.bool("succeeded", response.succeeded);
         } else if let Some(response) = response.downcast_ref::<spliced::DeleteRangeResponse>() {
-            subject.details.number("deleted", response.deleted);
+            subject.keys.iter_mut().for_each(|access| access.deleted = Some(response.deleted));
         } else if let Some(response) = response.downcast_ref::<pb::LeaseGrantResponse>() {
             subject.lease(response.id);
         } else if let Some(pb::MemberAddResponse { member: Some(added), .. }) =
             response.downcast_ref()
         {
             subject.member(added.id);
+        }
+        // Other calls report a revision that another one has created.
+        let is_change = |it: &KeyAccess| it.operation == KeyOperation::Put || it.deleted > Some(0);
+        if subject.keys.iter().any(is_change) {
+            subject.details.bool("changed", true);
         }
     }
 
@@ -131,6 +136,10 @@ impl<'a> AuditRecord<'a> {
             }
             _ => CallResult::Failed,
         };
+        if self.result == CallResult::Failed {
+            // A name that was rejected may be a mistyped secret.
+            self.subject.details = JsonLine::default();
+        }
         let error = reason.message().map_or_else(|| format!("{:?}", status.code()), str::to_owned);
         self.subject.details.text("error", error.as_bytes());
     }
@@ -165,11 +174,14 @@ impl<'a> AuditRecord<'a> {
         line.objects(
             "keys",
             &self.subject.keys,
-            |line, KeyAccess { operation, key, range_end }| {
+            |line, KeyAccess { operation, key, range_end, deleted }| {
                 line.word("op", operation.word());
                 line.text("key", key);
                 if !range_end.is_empty() {
                     line.text("range_end", range_end);
+                }
+                if let Some(deleted) = deleted {
+                    line.number("deleted", *deleted);
                 }
             },
         );
@@ -200,7 +212,8 @@ impl Drop for AuditRecord<'_> {
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }
-            self.log.push(&self.line());
+            let line = self.line();
+            self.log.queues.iter().for_each(|queue| queue.push(&line));
         }
     }
 }

@@ -14,6 +14,9 @@ use services::Messages;
 use self::KeyOperation::{Compare, Delete, Get, Lock, Put, Watch};
 use super::line::JsonLine;
 
+/// The longest common name, serial number or token ID. A longer name may be a whole join token.
+const REVOKED_BYTES_MAX: usize = 64;
+
 /// When a call is logged. A denied call always is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AuditClass {
@@ -42,6 +45,8 @@ pub(super) struct KeyAccess {
     pub(super) operation: KeyOperation,
     pub(super) key: Bytes,
     pub(super) range_end: Bytes,
+    /// The number of keys that a deletion has removed.
+    pub(super) deleted: Option<i64>,
 }
 
 /// The parts of a request that are logged.
@@ -58,8 +63,7 @@ pub(crate) struct Subject {
 
 /// A request that can be audited.
 pub(crate) trait Audited {
-    /// `path` tells apart the RPCs that share a request type.
-    fn subject(&self, path: &str) -> Subject;
+    fn subject(&self) -> Subject;
 }
 
 impl KeyOperation {
@@ -95,7 +99,12 @@ impl Subject {
     }
 
     fn range(&mut self, operation: KeyOperation, key: &Bytes, end: &Bytes) -> &mut Self {
-        self.keys.push(KeyAccess { operation, key: key.clone(), range_end: end.clone() });
+        self.keys.push(KeyAccess {
+            operation,
+            key: key.clone(),
+            range_end: end.clone(),
+            deleted: None,
+        });
         self
     }
 
@@ -107,19 +116,23 @@ impl Subject {
         let branches = [(true, &txn.success), (false, &txn.failure)].into_iter();
         let ran = branches.filter(|branch| response.is_none_or(|it| it.succeeded == branch.0));
         for (at, operation) in ran.flat_map(|branch| branch.1).enumerate() {
-            match &operation.request {
-                Some(Request::RequestRange(it)) => _ = self.range(Get, &it.key, &it.range_end),
-                Some(Request::RequestPut(it)) => _ = self.key(Put, &it.key),
-                Some(Request::RequestDeleteRange(it)) => {
-                    _ = self.range(Delete, &it.key, &it.range_end)
+            let result = response.and_then(|it| it.responses.get(at)?.response.as_ref());
+            match (&operation.request, result) {
+                (Some(Request::RequestRange(it)), _) => _ = self.range(Get, &it.key, &it.range_end),
+                (Some(Request::RequestPut(it)), _) => _ = self.key(Put, &it.key),
+                (Some(Request::RequestDeleteRange(it)), _) => {
+                    let access = self.range(Delete, &it.key, &it.range_end).keys.last_mut();
+                    if let (Some(access), Some(Response::ResponseDeleteRange(done))) =
+                        (access, result)
+                    {
+                        access.deleted = Some(done.deleted);
+                    }
                 }
-                Some(Request::RequestTxn(nested)) => match response
-                    .and_then(|it| it.responses.get(at)?.response.as_ref())
-                {
-                    Some(Response::ResponseTxn(response)) => self.add_txn(nested, Some(response)),
-                    _ => self.add_txn(nested, None),
-                },
-                None => {}
+                (Some(Request::RequestTxn(it)), Some(Response::ResponseTxn(done))) => {
+                    self.add_txn(it, Some(done))
+                }
+                (Some(Request::RequestTxn(it)), _) => self.add_txn(it, None),
+                (None, _) => {}
             }
         }
     }
@@ -150,11 +163,11 @@ impl Subject {
 
 /// Implements [`Audited`]. A row has the class, the requests, and what it copies from them.
 macro_rules! subjects {
-    ($it:ident, $subject:ident, $path:ident; $($class:ident $($request:ty),+ => $fill:expr;)*) => {
+    ($it:ident, $subject:ident; $($class:ident $($request:ty),+ => $fill:expr;)*) => {
         $($(impl Audited for $request {
-            fn subject(&self, $path: &str) -> Subject {
+            fn subject(&self) -> Subject {
                 let ($it, mut $subject) = (self, Subject::new(AuditClass::$class));
-                _ = ($it, &mut $subject, $path);
+                _ = ($it, &mut $subject);
                 _ = $fill;
                 $subject
             }
@@ -163,7 +176,7 @@ macro_rules! subjects {
 }
 
 subjects! {
-    it, subject, path;
+    it, subject;
 
     Always pb::PutRequest => subject.key(Put, &it.key).lease(it.lease);
     Always pb::DeleteRangeRequest => subject.range(Delete, &it.key, &it.range_end);
@@ -224,13 +237,13 @@ subjects! {
     });
     Always autopilotpb::DrainRequest => subject.member(it.member).details.bool("undo", it.undo);
     Always autopilotpb::CertIssueRequest => subject.text("target_user", &it.user);
-    // An operator may name a join token by its whole text.
     Always autopilotpb::RevokeRequest
-        => path.ends_with("CertRevoke").then(|| subject.text("revoked", &it.name));
+        => (it.name.len() <= REVOKED_BYTES_MAX).then(|| subject.text("revoked", &it.name));
     Always autopilotpb::CaRotateRequest => subject.text("action", it.step().as_str_name());
     Always autopilotpb::ConfigSetRequest => {
-        let names = it.set.keys().chain(&it.unset).filter_map(|name| name.split('=').next());
-        subject.text("settings", Vec::from_iter(names).join(","))
+        let unset = it.unset.iter().filter_map(|name| name.split('=').next());
+        subject.text("set", Vec::from_iter(it.set.keys().cloned()).join(","));
+        subject.text("unset", Vec::from_iter(unset).join(","))
     };
 
     Always pb::LeaseGrantRequest, pb::AuthEnableRequest, pb::AuthDisableRequest,

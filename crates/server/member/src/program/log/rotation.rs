@@ -59,6 +59,10 @@ impl Rotated {
         Ok(Self { path: path.to_owned(), file, bytes, bytes_max, is_local_time, wake })
     }
 
+    pub(super) fn file(&self) -> &File {
+        &self.file
+    }
+
     /// Writes a line. A line that is longer than the limit has a file of its own.
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
         let bytes = u64::try_from(line.len()).expect("a length has 64 bits");
