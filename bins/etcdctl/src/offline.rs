@@ -104,10 +104,15 @@ impl Offline {
         }
     }
 
-    /// Opens the source. Among backups, `revision` selects one; 0 means the newest.
+    /// Opens the source. Among backups, it takes the newest unless that has compacted `revision`.
     pub(crate) fn open(&self, runtime: &Runtime, revision: i64) -> Result<Client, Failure> {
         if let Some(store) = self.backups()? {
-            return open_backup(runtime, &store, revision);
+            let newest = runtime.block_on(backup::select(&store, RestorePoint::Newest))?;
+            let point = match (1..newest.compact_revision).contains(&revision) {
+                true => RestorePoint::Revision(revision, None),
+                false => RestorePoint::Number(newest.number),
+            };
+            return open_backup(runtime, &store, point);
         }
         open_with(runtime, || {
             Ok(Client::over(match self {
@@ -121,18 +126,13 @@ impl Offline {
     }
 }
 
-/// Opens the newest backup, or an older one if the newest has compacted this revision.
+/// Restores a backup into `TMPDIR`, and opens it.
 pub(crate) fn open_backup(
     runtime: &Runtime,
     store: &Store,
-    revision: i64,
+    point: RestorePoint,
 ) -> Result<Client, Failure> {
     open_with(runtime, || {
-        let newest = runtime.block_on(backup::select(store, RestorePoint::Newest))?;
-        let point = match (1..newest.compact_revision).contains(&revision) {
-            true => RestorePoint::Revision(revision, None),
-            false => RestorePoint::Number(newest.number),
-        };
         let mut options = RestoreOptions::new(point, UNKNOWN_TTL_S);
         options.hash_check = Some((&has_hash, "--skip-hash-check to `backup restore`"));
         let restore =

@@ -60,7 +60,7 @@ pub(crate) fn open(
     };
     let revision = match (time, offline.backups()?) {
         (None, _) => revision,
-        (Some(time), Some(store)) => time.in_backups(call, &store)?.report()?,
+        (Some(time), Some(store)) => time.in_backups(call, &store, None)?.report()?,
         (Some(time), None) => return Err(time.unsupported(&offline.name())),
     };
     Ok((offline.open(call.runtime()?, revision)?, revision))
@@ -101,34 +101,39 @@ impl TimeFlag {
         Ok(Some(Self { time: PastTime::parse(text, &Zoned::now()).map_err(invalid)?, side }))
     }
 
-    /// Looks the time up at one member, and at the other endpoints if that one has no samples of it.
+    /// Looks the time up at one member, and at the others if that one has a gap or a wrong clock.
     pub(crate) fn in_cluster(self, call: &Call, client: &Client) -> Result<TimeLookup, Failure> {
+        let first = call.answer(client.revision_times())?;
+        let now = Timestamp::now().as_second();
         let look_up = |response: TimesResponse| {
             let lookup = self.in_map(&TimeMap::decode(&response.time_map), response.now_seconds);
-            let skew_s = (Timestamp::now().as_second() - lookup.now).abs();
-            (lookup, skew_s)
+            (lookup, (now - response.now_seconds).abs())
         };
-        let mut found = call.answer(client.revision_times())?.map(look_up);
-        if let (Some((_, skew_s)), PastTime::At(_)) = (&found, self.time)
-            && *skew_s > TOLERANCE_S
-        {
+        let mut found = Vec::from_iter(first.map(look_up));
+        if found.iter().all(|(lookup, skew_s)| lookup.revision.is_err() || *skew_s > TOLERANCE_S) {
+            found.extend(of_each_endpoint(call, client)?.into_iter().map(look_up));
+        }
+        let best = found.into_iter().min_by_key(|it| (it.1 > TOLERANCE_S, it.0.revision.is_err()));
+        let (lookup, skew_s) = best.ok_or_else(|| self.unsupported("this server"))?;
+        if skew_s > TOLERANCE_S {
             eprintln!("Warning: times follow the member's clock, which is {skew_s}s off this one");
         }
-        if found.as_ref().is_none_or(|it| it.0.revision.is_err()) {
-            let mut others = of_each_endpoint(call, client)?.into_iter().map(look_up);
-            found = others.find(|it| it.0.revision.is_ok()).or(found);
-        }
-        found.map(|it| it.0).ok_or_else(|| self.unsupported("this server"))
+        Ok(lookup)
     }
 
-    /// Looks the time up in the manifests of backups.
-    pub(crate) fn in_backups(self, call: &Call, store: &Store) -> Result<TimeLookup, Failure> {
+    /// Looks the time up in the manifests of backups. `now` is a member's time, if one runs.
+    pub(crate) fn in_backups(
+        self,
+        call: &Call,
+        store: &Store,
+        now: Option<i64>,
+    ) -> Result<TimeLookup, Failure> {
         let map = call.wait(backup::times(store))??;
         if map.last().is_none() {
             call.wait(backup::select(store, backup::RestorePoint::Newest))??;
             return Err(self.unsupported("this backup target"));
         }
-        Ok(self.in_map(&map, Timestamp::now().as_second()))
+        Ok(self.in_map(&map, now.unwrap_or_else(|| Timestamp::now().as_second())))
     }
 
     fn in_map(self, map: &TimeMap, now: i64) -> TimeLookup {

@@ -239,3 +239,12 @@ fn a_blocked_or_full_output_drops_and_counts_records() {
     }
     assert_eq!(accounted, 20);
 }
+
+#[test]
+fn doctor_reports_a_member_without_an_audit_log() {
+    let mut cluster = Cluster::prepare(integration::Server::under_test(), 3, &[]);
+    cluster.members[0].add_flag("--audit-log-outputs=stdout".to_owned());
+    cluster.start_all();
+    let report = cluster.own_etcdctl().output(&["doctor"], "");
+    assert!(String::from_utf8_lossy(&report.stdout).contains("--audit-log-outputs"), "{report:?}");
+}

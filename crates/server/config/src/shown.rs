@@ -56,6 +56,10 @@ impl Config {
     #[doc(hidden)]
     pub fn shared_settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![
+            (
+                "audit-log-outputs",
+                if self.cluster.audit.outputs.is_empty() { "off" } else { "on" }.to_owned(),
+            ),
             ("election-timeout", self.election_timeout.as_millis().to_string()),
             ("heartbeat-interval", self.heartbeat.as_millis().to_string()),
             ("learner-serves", self.cluster.serves_as_learner().to_string()),

@@ -30,8 +30,9 @@ fn a_small_rollback_is_one_transaction_and_prints_its_undo() {
         assert_eq!(plan, "restore  -'\\t$x/gone\nrevert   /a/changed\ndelete   /a/new\n");
         assert!(said.contains("3 written, 0 already done, 0 left alone, at revision 5"), "{said}");
         assert_eq!(contents(&ctl), "-'\t$x/gone 1 /a/changed 1 /b 2");
+        run(&ctl, "put /a/later 3");
         undo(&ctl, &said);
-        assert_eq!(contents(&ctl), before);
+        assert_eq!(contents(&ctl), before.replace("/a/new", "/a/later 3 /a/new"));
     }
 }
 
@@ -101,10 +102,53 @@ fn a_stopped_rollback_is_resumed_and_undone_from_its_file_after_a_compaction() {
     for line in ["quota delete /", "del /0", "put /1 newer", "compaction 7"] {
         run(&ctl, line);
     }
-    let [_, said] = run(&ctl, &format!("rollback -y --resume {file}"));
+    let resume = ["rollback", "-y", "--resume", &file];
+    fails(&ctl, &resume, "6 written, 0 already done, 2 left alone");
     assert_eq!(contents(&ctl), "/1 newer /2 v /3 v /4 v /5 v /6 v /7 v /8 v /9 v");
-    undo(&ctl, &format!("{} --plan-file {file}.undo", said.trim_end()));
+    run(&ctl, &format!("rollback -y --undo={file} --plan-file={file}.undo"));
+    fails(&ctl, &resume, "keys that were not rolled back: 10");
     assert_eq!(contents(&ctl), "/1 newer");
+}
+
+#[test]
+fn a_history_that_a_restore_has_discarded_is_used_only_on_request() {
+    let (mut cluster, ctl) = etcdd();
+    integration::eventually(PATIENCE, "a timeline", || {
+        let status = ctl.run(&["upgrade", "status"]);
+        if status.contains("next: nothing") { Ok(()) } else { Err(status) }
+    });
+    let [db, plan, backups] =
+        ["db", "plan", "backups"].map(|it| cluster.path().join(it).display().to_string());
+    for line in [
+        "put k shared",
+        &format!("snapshot save {db}"),
+        "put k discarded",
+        &format!("backup save {backups}"),
+    ] {
+        run(&ctl, line);
+    }
+    run(&ctl, &format!("rollback k --rev=1 --dry-run --plan-file={plan}"));
+    let member = &mut cluster.members[0];
+    member.kill();
+    member.wipe();
+    succeed(&mut member.restore_command(
+        &member.server().beside("etcdutl"),
+        db.as_ref(),
+        &member.listing(),
+    ));
+    member.start();
+    run(&ctl, "put k new");
+    fails(&ctl, &["rollback", "-y", "--resume", &plan], "before this one was restored");
+    fails(
+        &ctl,
+        &["rollback", "k", "-y", "--from-snapshot", &db, "--time", &recorded_time(&ctl)],
+        "no times",
+    );
+    fails(&ctl, &["rollback", "k", "-y", "--from-backup", &backups], "pass --rev 3 --number 1");
+    for (flags, expected) in [("--rev=2", "k shared"), ("--rev=3 --number=1", "k discarded")] {
+        run(&ctl, &format!("rollback k -y --from-backup={backups} {flags}"));
+        assert_eq!(contents(&ctl), expected);
+    }
 }
 
 #[test]
@@ -143,6 +187,22 @@ fn compacted_keys_come_from_a_snapshot_or_from_encrypted_backups() {
     assert_eq!(contents(&ctl), "k first");
     let offline = format!("get k --snapshot={flags}");
     assert_eq!(succeed(Command::new(&ctl.path).args(offline.split(' '))), "k\nsecond\n");
+}
+
+/// A range for each page would count all remaining keys each time.
+#[test]
+fn old_keys_are_streamed_across_pages() {
+    for (cluster, ctl) in [etcdd(), etcd(&[])] {
+        fill(&ctl, (0..2_000).map(|at| (format!("/{at:04}"), "v".repeat(10_000))));
+        let revision = ctl.json(&["del", "/", "--prefix"])["header"]["revision"].take();
+        let [plan, _] = run(&ctl, &format!("rollback / --undo-rev={revision} --dry-run"));
+        assert_eq!(plan, String::from_iter((0..2_000).map(|at| format!("restore  /{at:04}\n"))));
+        let (_, metrics) = cluster.client().page("/metrics").expect("the member responds");
+        let ranges = metrics
+            .lines()
+            .find(|it| it.starts_with("grpc_server_started_total{grpc_method=\"Range\""));
+        assert!(ranges.is_some_and(|line| line.ends_with(" 2")), "{ranges:?}");
+    }
 }
 
 #[test]

@@ -77,7 +77,8 @@ fn history(call: &Call) -> Result<(), Failure> {
     let listed = call.wait(History::new(&view, &key, from).list(|item| listing.show(item)))?;
     listing.report.finish()?;
     if listing.is_empty && listed.is_ok() {
-        eprintln!("No changes found up to revision {}", view.revision());
+        let hint = if scope == KeyScope::Exact { "; for a prefix, pass --prefix" } else { "" };
+        eprintln!("No changes found up to revision {}{hint}", view.revision());
     }
     listed
 }

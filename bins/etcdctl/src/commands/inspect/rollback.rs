@@ -37,7 +37,7 @@ pub(crate) const COMMAND: Command<Call> = Command::new(
 .flags(&FLAGS)
 .shared(&S3_FLAGS);
 
-static FLAGS: [Flag; 15] = [
+static FLAGS: [Flag; 17] = [
     Flag::new("all", FlagType::Bool, "roll back the whole keyspace"),
     Flag::new("deleted-only", FlagType::Bool, "restore deleted keys, and change no existing key"),
     Flag::new("dry-run", FlagType::Bool, "list the whole plan, and change no key"),
@@ -52,11 +52,13 @@ static FLAGS: [Flag; 15] = [
     Flag::new("include-leased", FlagType::Bool, "also change keys that have or had a lease"),
     Flag::new("max-txn-ops", FlagType::Int, "maximum number of keys in a transaction")
         .default("128"),
+    Flag::new("number", FlagType::Int, "use the backups only up to this number"),
     Flag::new("plan-file", FlagType::String, "save the plan to this new file, also in a dry run"),
     Flag::new("resume", FlagType::String, "apply the rest of the plan in this file"),
     Flag::new("rev", FlagType::Int, "revision to return to"),
     times::TIME,
     Flag::new("undo", FlagType::String, "undo the plan in this file"),
+    Flag::new("undo-rev", FlagType::Int, "undo only the writes of this revision"),
     Flag::new("yes", FlagType::Bool, "do not ask for confirmation").short('y'),
 ];
 
@@ -72,10 +74,20 @@ fn rollback(call: &Call) -> Result<(), Failure> {
     }
     let mut output = Output::new(call)?;
     let mut plan = planning::plan(call)?;
-    output.plan(&mut plan)?;
+    let (client, mut tally) = (call.client()?, Tally::new(plan.writes()));
+    if resumed.is_some() {
+        call.wait(plan.check_finished(&client, |step| output.stale(&step, &mut tally)))??;
+    }
+    let skipped = output.plan(&mut plan)?;
     if plan.writes() == 0 {
-        eprintln!("Nothing to roll back");
-        return Ok(());
+        match (skipped, tally.left_alone) {
+            (0, 0) => eprintln!(
+                "Nothing to roll back: revision {} needs no write",
+                plan.target_revision()
+            ),
+            _ => eprintln!("No key was changed"),
+        }
+        return tally.require_complete();
     }
     let is_atomic = plan.is_atomic(txn_ops_max);
     eprintln!(
@@ -105,7 +117,6 @@ fn rollback(call: &Call) -> Result<(), Failure> {
             file_command(call, "--resume", file)?
         );
     }
-    let (client, mut tally) = (call.client()?, Tally::new(plan.writes()));
     let applied = call.wait(async {
         let mut rollback = plan.apply(&client, txn_ops_max).map_err(failure_of)?;
         while let Some(batch) = rollback.next().await.map_err(failure_of)? {
@@ -113,6 +124,10 @@ fn rollback(call: &Call) -> Result<(), Failure> {
         }
         Ok(())
     })?;
+    if applied.is_err() && file.is_none() && call.flags.given("time") {
+        // By then, a relative time may select a revision after the mistake.
+        eprintln!("To retry, replace --time with --rev {}", plan.target_revision());
+    }
     conclude(call, applied, &tally, file.as_deref())
 }
 
@@ -126,7 +141,7 @@ fn conclude(
     eprintln!("{}: {tally}", if applied.is_ok() { "Rolled back" } else { "Stopped" });
     match (file, tally.revision) {
         (Some(file), _) => eprintln!("To undo: {}", file_command(call, "--undo", file)?),
-        (None, Some(revision)) => eprintln!("To undo: {}", revision_command(call, revision - 1)?),
+        (None, Some(revision)) => eprintln!("To undo: {}", revision_command(call, revision)?),
         (None, None) => {}
     }
     if let Err(failure) = applied {
@@ -135,10 +150,7 @@ fn conclude(
         }
         return Err(failure);
     }
-    match tally.left_alone {
-        0 => Ok(()),
-        keys => Err(Failure::new(Exit::Error, format!("keys that were not rolled back: {keys}"))),
-    }
+    tally.require_complete()
 }
 
 fn confirm(call: &Call) -> Result<(), Failure> {
@@ -176,9 +188,9 @@ fn file_command(call: &Call, flag: &str, file: &Path) -> Result<String, Failure>
     command(call, &[flag.as_bytes(), file.as_os_str().as_bytes()])
 }
 
-/// The command that returns the same prefixes to another revision.
+/// The command that undoes one revision within the same prefixes.
 fn revision_command(call: &Call, revision: i64) -> Result<String, Failure> {
-    let revision = format!("--rev={revision}");
+    let revision = format!("--undo-rev={revision}");
     let flags =
         ["--all", "--exact", "--include-leased"].into_iter().filter(|it| call.flags.bool(&it[2..]));
     let separator = call.arguments().iter().any(|it| it.starts_with(b"-")).then_some("--");
@@ -212,10 +224,9 @@ fn failure_of(error: RollbackError) -> Failure {
         {
             no_answer(error)
         }
-        RollbackError::Request(error) => explained(
-            "the result of the last request is unknown, and it is safe to retry",
-            no_answer(error),
-        ),
+        RollbackError::Request(error) => {
+            explained("the last request may have been applied", no_answer(error))
+        }
         RollbackError::NotAtomic(_) => {
             Failure::new(Exit::Error, format!("{error}; lower --max-txn-ops to use several"))
         }

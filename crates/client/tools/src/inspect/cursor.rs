@@ -15,6 +15,9 @@ const PAGE_KEYS_MAX: usize = 500;
 /// number of keys in the next.
 const PAGE_BYTES: usize = 4 << 20;
 
+/// The memory of a streamed page. What the server has sent ahead of its end is read twice.
+const STREAMED_PAGE_BYTES: usize = 16 << 20;
+
 /// The keys of a cluster or a file at one revision.
 #[derive(Debug)]
 pub struct View {
@@ -59,6 +62,7 @@ pub(super) struct Cursor<'a> {
     start: Option<Bytes>,
     prefix: Bytes,
     page_keys: usize,
+    uses_streams: bool,
 }
 
 /// The keys with a prefix, from `start` on.
@@ -111,12 +115,15 @@ impl View {
         let is_current = revision == 0;
         let mut view =
             Self { client, name, revision, is_current, needs_end: false, scope, cluster_id: 0 };
-        let header = view.get(Get::new(scope.keys(prefix, prefix)).count_only()).await?.header;
+        // Counting a whole prefix at an old revision can take seconds.
+        let first_key = if prefix.is_empty() { Bytes::from_static(&[0]) } else { prefix.clone() };
+        let keys = if is_current { scope.keys(prefix, prefix) } else { Keys::one(first_key) };
+        let header = view.get(Get::new(keys).count_only()).await?.header;
         view.cluster_id = header.unwrap_or_default().cluster_id;
         if revision == 0 {
             view.revision = header.unwrap_or_default().revision;
         }
-        if prefix.is_empty() && view.get(first(Keys::all())).await?.kvs.is_empty() {
+        if prefix.is_empty() && view.at(0).seems_empty().await? && view.seems_empty().await? {
             view.needs_end = !view.get(first(up_to_text_end(prefix))).await?.kvs.is_empty();
         }
         Ok(view)
@@ -125,6 +132,10 @@ impl View {
     /// The revision of all reads.
     pub fn revision(&self) -> i64 {
         self.revision
+    }
+
+    async fn seems_empty(&self) -> Result<bool, ReadError> {
+        Ok(self.get(first(Keys::all())).await?.kvs.is_empty())
     }
 
     /// The same source at another revision.
@@ -147,7 +158,37 @@ impl View {
     /// A cursor before the first key with this prefix.
     pub(super) fn cursor(&self, prefix: &Bytes) -> Cursor<'_> {
         let (start, prefix) = (Some(prefix.clone()), prefix.clone());
-        Cursor { view: self, page: VecDeque::new(), start, prefix, page_keys: 1 }
+        Cursor {
+            view: self,
+            page: VecDeque::new(),
+            start,
+            prefix,
+            page_keys: 1,
+            uses_streams: false,
+        }
+    }
+
+    /// A cursor for reading all keys. The response to a range counts the remaining keys, which takes
+    /// quadratic time at an old revision, and on etcd. A stream does not count them.
+    pub(super) fn scan(&self, prefix: &Bytes) -> Cursor<'_> {
+        Cursor { uses_streams: true, ..self.cursor(prefix) }
+    }
+
+    /// Reads the start of a stream. It is not kept open, because its unread data could delay others.
+    /// `None` means that it has failed before its first key.
+    async fn streamed_page(&self, keys: Keys) -> Option<RangeResponse> {
+        let mut stream =
+            self.client.get_stream(Get::new(keys).revision(self.revision)).await.ok()?;
+        let (mut page, mut bytes) = (RangeResponse::default(), 0);
+        while bytes < STREAMED_PAGE_BYTES
+            && let Ok(chunk) = stream.next().await
+        {
+            let Some(RangeResponse { kvs, more, .. }) = chunk else { return Some(page) };
+            bytes += kvs.iter().map(size).sum::<usize>() + size_of_val(&kvs[..]);
+            page.kvs.extend(kvs);
+            page.more = more;
+        }
+        (bytes > 0).then_some(RangeResponse { more: true, ..page })
     }
 }
 
@@ -160,8 +201,13 @@ impl Cursor<'_> {
             } else {
                 self.view.scope.keys(&self.prefix, &start)
             };
-            let get = Get::new(keys).limit(self.page_keys as i64);
-            let RangeResponse { kvs, more, .. } = self.view.get(get).await?;
+            let streamed =
+                if self.uses_streams { self.view.streamed_page(keys.clone()).await } else { None };
+            // A range works on servers without streams, and reports any other error.
+            let RangeResponse { kvs, more, .. } = match streamed {
+                Some(page) => page,
+                None => self.view.get(Get::new(keys).limit(self.page_keys as i64)).await?,
+            };
             let last = kvs.last().filter(|_| more);
             self.start = last.map(|last| [&last.key[..], b"\0"].concat().into());
             let fitting = PAGE_BYTES * kvs.len() / kvs.iter().map(size).sum::<usize>().max(1);

@@ -41,7 +41,7 @@ pub struct Diff<'a> {
 impl<'a> Diff<'a> {
     /// Starts before the first key with this prefix.
     pub fn new(old: &'a View, new: &'a View, prefix: &Bytes, options: DiffOptions) -> Self {
-        Self { cursors: [old.cursor(prefix), new.cursor(prefix)], heads: [None, None], options }
+        Self { cursors: [old.scan(prefix), new.scan(prefix)], heads: [None, None], options }
     }
 
     /// The next change in the order of keys, or `None` after the last one.

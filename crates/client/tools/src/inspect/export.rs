@@ -26,7 +26,7 @@ pub struct Export<'a> {
 impl<'a> Export<'a> {
     /// Starts before the first key with this prefix.
     pub fn new(view: &'a View, prefix: &Bytes) -> Self {
-        Self { view, cursor: view.cursor(prefix), ttls: HashMap::new() }
+        Self { view, cursor: view.scan(prefix), ttls: HashMap::new() }
     }
 
     /// The next record in the order of keys, or `None` after the last one.

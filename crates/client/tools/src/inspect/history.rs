@@ -95,7 +95,7 @@ impl<'a> History<'a> {
         if start > self.first_revision {
             each(HistoryItem::Compacted(start))?;
             let base = self.view.at(start);
-            let mut survivors = base.cursor(&self.prefix);
+            let mut survivors = base.scan(&self.prefix);
             while let Some(record) = survivors.next().await.map_err(HistoryError::Read)? {
                 if (self.first_revision..start).contains(&record.mod_revision) {
                     each(HistoryItem::Put(record))?;

@@ -29,6 +29,9 @@ pub enum RollbackError {
     /// A request failed. Unless it was refused, its writes may have been applied.
     #[error(transparent)]
     Request(#[from] client::Error),
+    /// The caller may not write one of the keys from the first to the second.
+    #[error("permission denied for a key from {} to {}", go::quote(.0), go::quote(.1))]
+    Denied(bytes::Bytes, bytes::Bytes),
     /// The server's limits do not allow the one transaction that was planned. Nothing was written.
     #[error("the rollback does not fit one transaction on this server: {0}")]
     NotAtomic(client::Error),

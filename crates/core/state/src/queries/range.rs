@@ -99,6 +99,22 @@ pub(crate) fn beginning(
     Ok(Ok(Query::new(request).answer(reader, at, bytes_max)?.expect("sorting has no limit")))
 }
 
+/// Like [`beginning`], for a chunk of a stream in key order. It counts only its own records, because
+/// counting the rest for each chunk takes quadratic time at an old revision.
+pub(crate) fn chunk(
+    reader: &Reader<'_>,
+    request: &RangeRequest,
+    bytes_max: usize,
+) -> Result<Result<RangeResponse, Refusal>, Fault> {
+    let at = match reader.resolve(Revision(request.revision)) {
+        Ok(at) => at,
+        Err(refused) => return Ok(Err(refused.into())),
+    };
+    let page = Query::new(request).read(reader, at, bytes_max)?.expect("sorting has no limit");
+    let (count, more) = (wire(page.kvs.len() as u64), page.more || page.rest.is_some());
+    Ok(Ok(RangeResponse { kvs: page.kvs, count, more, ..RangeResponse::default() }))
+}
+
 /// The result of a range that is sorted by another field than the key. It is read as a whole.
 #[derive(Debug)]
 pub(crate) struct Sorted {

@@ -12,7 +12,7 @@ use proto::spliced::RangeResponse;
 use units::Revision;
 
 use crate::published::Published;
-use crate::queries::range::{Allowance, Sorted, beginning, has_filters, range, sorted, wire};
+use crate::queries::range::{Allowance, Sorted, chunk, has_filters, range, sorted, wire};
 use crate::refusal::{Refusal, header};
 
 /// Keys in the first chunk, as in etcd. Later chunks are adapted to the size of the records.
@@ -135,18 +135,22 @@ impl RangeStream {
         let limit = usize::try_from(self.request.limit).ok().filter(|limit| *limit > 0);
         let keys = limit.map_or(self.chunk_keys, |limit| limit.min(self.chunk_keys));
         let asked = RangeRequest { limit: wire(keys as u64), ..self.request.clone() };
-        let mut chunk = match beginning(&reader, &asked, bytes_max)? {
-            Ok((chunk, rest)) => RangeResponse { more: chunk.more || rest.is_some(), ..chunk },
+        let mut chunk = match chunk(&reader, &asked, bytes_max)? {
+            Ok(chunk) => chunk,
             Err(refusal) => return Ok(Err(refusal)),
         };
         // The request starts after the keys that were sent, so its count does not include them.
-        let (sent, rest) = (self.sent, chunk.count);
+        let sent = self.sent;
         self.sent += chunk.kvs.len() as u64;
         let full = limit.is_some_and(|limit| chunk.kvs.len() == limit);
         // A full answer must end here, because a limit of 0 for the rest would mean no limit.
         if full || !chunk.more {
             chunk.header = header(began);
-            chunk.count = wire(sent) + rest;
+            if chunk.more {
+                let keys = mvcc::Interval::new(asked.key, asked.range_end);
+                chunk.count = wire(reader.count(&keys, Revision(asked.revision))?);
+            }
+            chunk.count += wire(sent);
             return Ok(Ok(Some(chunk)));
         }
         self.go_on(&chunk, limit);

@@ -36,6 +36,7 @@ impl History {
         Ok(proto::message!(TimesResponse {
             header: Some(header),
             time_map: time_map,
+            timeline: self.shared.handle.peek(|state| state.timeline().to_string()),
             now_seconds: now_seconds
         }))
     }

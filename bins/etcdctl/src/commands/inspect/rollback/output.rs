@@ -9,7 +9,7 @@ use tools::inspect::{Cell, describe, escape};
 
 use crate::call::Call;
 use crate::commands::report::Report;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::print::Format;
 
 /// The keys that are listed for each action before the question. Each action has its own limit, so
@@ -45,7 +45,15 @@ impl Output {
         Ok(Self { report, listed_max, progress_shown: None })
     }
 
-    pub(super) fn plan(&mut self, plan: &mut Plan) -> Result<(), Failure> {
+    /// Lists a key that an earlier run has handled, and that lacks its earlier state.
+    pub(super) fn stale(&mut self, step: &Step, tally: &mut Tally) -> Result<(), Failure> {
+        tally.planned += 1;
+        tally.left_alone += 1;
+        self.row("conflict", step, Some("changed or undone; only a new plan writes it"))
+    }
+
+    /// Returns the number of keys that the plan skips.
+    pub(super) fn plan(&mut self, plan: &mut Plan) -> Result<u64, Failure> {
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
         plan.for_each(|step| {
             let (action, reason) = match step.action() {
@@ -68,7 +76,7 @@ impl Output {
         let totals = ["restore", "revert", "delete", "skip"]
             .map(|action| format!("{} to {action}", counts.get(action).unwrap_or(&0)));
         eprintln!("Plan: {}", totals.join(", "));
-        Ok(())
+        Ok(counts.remove("skip").unwrap_or(0))
     }
 
     pub(super) fn batch(&mut self, batch: Batch, tally: &mut Tally) -> Result<(), Failure> {
@@ -112,6 +120,15 @@ impl Output {
 impl Tally {
     pub(super) fn new(planned: u64) -> Self {
         Self { planned, ..Self::default() }
+    }
+
+    pub(super) fn require_complete(&self) -> Result<(), Failure> {
+        match self.left_alone {
+            0 => Ok(()),
+            keys => {
+                Err(Failure::new(Exit::Error, format!("keys that were not rolled back: {keys}")))
+            }
+        }
     }
 }
 

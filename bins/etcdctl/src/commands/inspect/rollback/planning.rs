@@ -5,6 +5,7 @@ use std::path::Path;
 use backup::RestorePoint;
 use bytes::Bytes;
 use client::{Client, Get, Reason};
+use recovery::Timeline;
 use tools::inspect::rollback::{Plan, PlanOptions};
 use tools::inspect::{KeyScope, ReadError, View};
 
@@ -17,17 +18,9 @@ use crate::features::BACKUP;
 use crate::offline::{self, Offline};
 use crate::times::{self, TimeFlag};
 
-/// The flags that select what a new plan contains.
-const SELECTION: [&str; 8] = [
-    "all",
-    "deleted-only",
-    "exact",
-    "from-backup",
-    "from-snapshot",
-    "include-leased",
-    "rev",
-    "time",
-];
+/// The flags that select the keys of a new plan, and their earlier state.
+const KEY_FLAGS: [&str; 5] = ["all", "deleted-only", "exact", "include-leased", "undo-rev"];
+const SOURCE_FLAGS: [&str; 5] = ["from-backup", "from-snapshot", "number", "rev", "time"];
 
 pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     if let Some(file) = text_flag(call, "resume")? {
@@ -40,17 +33,25 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     }
     let prefixes = prefixes(call)?;
     let scope = if call.flags.bool("exact") { KeyScope::Exact } else { KeyScope::Prefix };
-    let (source, name, revision) = source(call, &prefixes[0])?;
+    let cluster = call.settings()?.source_name();
+    // A plan that starts at an earlier revision finds each later change as a conflict.
+    let (start, (source, name, revision)) = if call.flags.given("undo-rev") {
+        refuse_with(call, "undo-rev", &SOURCE_FLAGS)?;
+        let undone: i64 = number(call, "undo-rev", 2..=i64::MAX)?;
+        (undone, (call.client()?, cluster.clone(), undone - 1))
+    } else {
+        (0, source(call, &prefixes[0])?)
+    };
     let opening = View::open_scoped(source, name.clone(), (scope, &prefixes[0]), revision);
     let earlier = call.wait(opening)?.map_err(|error| match &error {
         ReadError::Range { source, .. } if source.reason() == Reason::Compacted => Failure::new(
             Exit::Error,
-            format!("{error}; pass --from-backup, or an older --from-snapshot"),
+            format!("{error}; pass --from-backup or an older --from-snapshot, and --rev"),
         ),
         _ => unread(error),
     })?;
-    let cluster = call.settings()?.source_name();
-    let current = read(call, View::open_scoped(call.client()?, cluster, (scope, &prefixes[0]), 0))?;
+    let current =
+        read(call, View::open_scoped(call.client()?, cluster, (scope, &prefixes[0]), start))?;
     eprintln!(
         "Planning a rollback from revision {} to revision {} of {name}",
         current.revision(),
@@ -64,13 +65,17 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
 }
 
 fn load(call: &Call, file: &str, flag: &str, excluded: &[&str]) -> Result<Plan, Failure> {
-    let other = SELECTION.iter().chain(excluded).find(|other| call.flags.given(other));
-    let other = other.map(|other| format!("--{other}"));
-    if let Some(other) = other.or_else(|| call.arguments().first().map(|_| "a prefix".to_owned())) {
-        return Err(Failure::arguments(format!("--{flag} does not go with {other}")));
-    }
+    refuse_with(call, flag, &[&KEY_FLAGS, &SOURCE_FLAGS, excluded].concat())?;
+    call.exactly::<0>(&format!("--{flag} does not go with a prefix"))?;
     let loaded = call.wait(Plan::load(Path::new(file), &call.client()?))?;
     loaded.map_err(|error| explained(&format!("{file:?}"), failure_of(error)))
+}
+
+fn refuse_with(call: &Call, flag: &str, others: &[&str]) -> Result<(), Failure> {
+    match others.iter().find(|other| call.flags.given(flag) && call.flags.given(other)) {
+        Some(other) => Err(Failure::arguments(format!("--{flag} does not go with --{other}"))),
+        None => Ok(()),
+    }
 }
 
 fn prefixes(call: &Call) -> Result<Vec<Bytes>, Failure> {
@@ -90,6 +95,10 @@ fn prefixes(call: &Call) -> Result<Vec<Bytes>, Failure> {
 fn source(call: &Call, readable_key: &Bytes) -> Result<(Client, String, i64), Failure> {
     let time = TimeFlag::read(call, "")?;
     let revision = if call.flags.given("rev") { number(call, "rev", 1..=i64::MAX)? } else { 0 };
+    refuse_with(call, "number", &["time"])?;
+    if call.flags.given("number") && !call.flags.given("from-backup") {
+        return Err(Failure::arguments("--number needs --from-backup"));
+    }
     let target = match (text_flag(call, "from-backup")?, text_flag(call, "from-snapshot")?) {
         (Some(_), Some(_)) => {
             return Err(Failure::arguments("pass --from-backup or --from-snapshot, not both"));
@@ -104,33 +113,65 @@ fn source(call: &Call, readable_key: &Bytes) -> Result<(Client, String, i64), Fa
             return Ok((cluster, call.settings()?.source_name(), revision));
         }
         (None, Some(file)) if !Path::new(file).is_dir() => {
-            // A snapshot has no times, but the cluster keeps them after a compaction.
-            let (_, revision) = times::open(call, call.settings()?, revision, time)?;
+            if let Some(time) = time {
+                let revision = time.in_cluster(call, &call.client()?)?.report()?;
+                return Err(Failure::arguments(format!(
+                    "a snapshot has no times; if it was saved from this cluster after that time, \
+                     and the cluster was not restored since, pass --rev {revision}"
+                )));
+            }
             let snapshot = Offline::Snapshot { path: file.into(), identity_file: None };
             return Ok((snapshot.open(call.runtime()?, revision)?, file.to_owned(), revision));
         }
         (Some(target), None) | (None, Some(target)) => target,
     };
+    let (client, revision) = open_backup(call, target, readable_key, revision, time)?;
+    Ok((client, target.to_owned(), revision))
+}
+
+fn open_backup(
+    call: &Call,
+    target: &str,
+    readable_key: &Bytes,
+    revision: i64,
+    time: Option<TimeFlag>,
+) -> Result<(Client, i64), Failure> {
     if !BACKUP.is_on {
         return Err(BACKUP.missing());
     }
-    let store = with_identities(call, store(call, target.as_bytes())?)?;
-    let newest = call.wait(backup::select(&store, RestorePoint::Newest))??;
+    let (store, cluster) =
+        (with_identities(call, store(call, target.as_bytes())?)?, call.client()?);
+    let member = call.answer(cluster.revision_times())?;
+    let now = member.as_ref().map(|it| it.now_seconds);
+    let revision =
+        time.map_or(Ok(revision), |time| time.in_backups(call, &store, now)?.report())?;
+    let last =
+        call.flags.given("number").then(|| number(call, "number", 1..=i64::MAX)).transpose()?;
+    let point = match revision {
+        0 => last.map_or(RestorePoint::Newest, RestorePoint::Number),
+        _ => RestorePoint::Revision(revision, last),
+    };
+    let chosen = call.wait(backup::select(&store, point))?.map_err(|error| {
+        Failure::new(Exit::Error, format!("{error}; see `etcdctl backup list`"))
+    })?;
+    let revision = if revision == 0 { chosen.revision } else { revision };
+
     let key = if readable_key.is_empty() { Bytes::from_static(&[0]) } else { readable_key.clone() };
-    let header = call.answer(call.client()?.get(Get::new(key).count_only()))?.header;
-    let cluster_id = format!("{:x}", header.unwrap_or_default().cluster_id);
-    if newest.cluster_id() != cluster_id {
-        eprintln!(
-            "Warning: the backups are of cluster {:?}, and this is cluster {cluster_id:?}",
-            newest.cluster_id()
-        );
-    }
-    let revision = time.map_or(Ok(revision), |time| time.in_backups(call, &store)?.report())?;
-    if revision > newest.revision {
+    let header = call.answer(cluster.get(Get::new(key).count_only()))?.header.unwrap_or_default();
+    let timeline: Timeline = member.unwrap_or_default().timeline.parse()?;
+    let is_own_past = match timeline.compare(chosen.timeline()).differs() {
+        true => timeline.fork_point(chosen.timeline()) >= Some(revision),
+        false => chosen.cluster_id() == format!("{:x}", header.cluster_id),
+    };
+    if !is_own_past && last.is_none() {
         return Err(Failure::new(
             Exit::Error,
-            format!("the backups end at revision {}, before revision {revision}", newest.revision),
+            format!(
+                "revision {revision} in these backups is from another cluster, or was discarded by \
+                 a restore; to use it anyway, pass --rev {revision} --number {}",
+                chosen.number
+            ),
         ));
     }
-    Ok((offline::open_backup(call.runtime()?, &store, revision)?, target.to_owned(), revision))
+    Ok((offline::open_backup(call.runtime()?, &store, point)?, revision))
 }

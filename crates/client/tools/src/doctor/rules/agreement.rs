@@ -11,7 +11,8 @@ use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::inspect::escape;
 
 /// The flags that should be equal on all members.
-const SHARED: [&str; 14] = [
+const SHARED: [&str; 15] = [
+    "audit-log-outputs",
     "auto-compaction-mode",
     "auto-compaction-retention",
     "backup-encrypt-to",
@@ -91,7 +92,7 @@ fn setting(evidence: &Evidence, name: &str) -> Option<Finding> {
         // Release 0.1.3 shows these only on its command line, where they have another form.
         let shown = |name: &str| member.metrics.as_ref()?.setting(name);
         let value = match name {
-            "backup-target" | "tls-san" => shown(name).map(str::to_owned),
+            "audit-log-outputs" | "backup-target" | "tls-san" => shown(name).map(str::to_owned),
             _ if name.starts_with("backup-") => {
                 shown(name).filter(|_| shown("backup-target") != Some("")).map(str::to_owned)
             }
@@ -103,6 +104,8 @@ fn setting(evidence: &Evidence, name: &str) -> Option<Finding> {
     }
     let finding = groups.finding(Check::SettingsDiffer, &format!("--{name} differs"))?;
     let usual = groups.majority().filter(|value| *value != UNSET && !value.starts_with("sha256:"));
+    // Members report only whether they have an audit log, because its path is their own choice.
+    let usual = usual.filter(|_| name != "audit-log-outputs");
     let value = shell_word(&escape(usual.unwrap_or("VALUE").as_bytes()));
     let command = reconfigure(&evidence.now, &format!("--{name}={value}"));
     let advice = match command.starts_with("etcdctl") {

@@ -101,6 +101,12 @@ impl Rollback<'_> {
                 {
                     pending.extend([steps.split_off(steps.len() / 2), steps]);
                 }
+                Err(error) if error.reason() == Reason::PermissionDenied => {
+                    return Err(RollbackError::Denied(
+                        steps[0].key.clone(),
+                        steps[steps.len() - 1].key.clone(),
+                    ));
+                }
                 Err(error) => return Err(error.into()),
             }
         }

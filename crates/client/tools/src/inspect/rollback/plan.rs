@@ -8,10 +8,12 @@ use bytes::Bytes;
 use client::Client;
 use prost::{Enumeration, Message};
 use proto::mvccpb::KeyValue;
+use recovery::Timeline;
 use tempfile::NamedTempFile;
 
 use super::RollbackError;
 use super::file::{FrameReader, FrameWriter, PlanFile};
+use crate::inspect::cursor::Cursor;
 use crate::inspect::{Change, Diff, DiffOptions, KeyScope, View};
 
 /// Leases whose state is remembered while planning. They take about a megabyte.
@@ -88,6 +90,12 @@ struct PlanHeader {
     prefixes: Vec<Bytes>,
     #[prost(bool, tag = "4")]
     is_exact: bool,
+    /// The revision of the earlier records.
+    #[prost(int64, tag = "5")]
+    target_revision: i64,
+    /// Empty for etcd.
+    #[prost(string, tag = "6")]
+    timeline: String,
 }
 
 struct Planner<'a> {
@@ -95,6 +103,13 @@ struct Planner<'a> {
     options: PlanOptions,
     writer: FrameWriter,
     is_alive: HashMap<i64, bool>,
+}
+
+/// Finds the current records of keys in ascending order, with one pass over the prefixes.
+struct OrderedLookup<'a> {
+    /// The last one is read first.
+    cursors: Vec<Cursor<'a>>,
+    head: Option<KeyValue>,
 }
 
 impl Step {
@@ -139,6 +154,8 @@ impl Plan {
             revision: current.revision(),
             prefixes,
             is_exact,
+            target_revision: earlier.revision(),
+            timeline: timeline_of(&current.client).await?,
         };
         let mut planner = Planner::new(&current.client, &header, options)?;
         for prefix in &header.prefixes {
@@ -169,19 +186,16 @@ impl Plan {
     /// As [`between`](Self::between).
     pub async fn undo(&mut self, client: &Client) -> Result<Self, RollbackError> {
         let view = self.current_view(client).await?;
-        let header = PlanHeader { revision: view.revision(), ..self.header.clone() };
+        let header = PlanHeader {
+            revision: view.revision(),
+            target_revision: self.header.revision,
+            ..self.header.clone()
+        };
         let options = PlanOptions { includes_leased: true, ..PlanOptions::default() };
         let mut planner = Planner::new(client, &header, options)?;
-        let mut cursors: Vec<_> = header.prefixes.iter().rev().map(|it| view.cursor(it)).collect();
-        let (mut steps, mut head) = (self.all_steps()?, None::<KeyValue>);
+        let (mut records, mut steps) = (OrderedLookup::new(&view, &header), self.all_steps()?);
         while let Some(step) = steps.next::<Step>()? {
-            while head.as_ref().is_none_or(|head| head.key < step.key)
-                && let Some(cursor) = cursors.last_mut()
-            {
-                head = cursor.next().await?;
-                cursors.pop_if(|_| head.is_none());
-            }
-            let found = head.take_if(|head| head.key == step.key);
+            let found = records.find(&step.key).await?;
             if !step.is_write() || has_same_content(found.as_ref(), step.current.as_ref()) {
                 continue;
             }
@@ -191,6 +205,28 @@ impl Plan {
             if is_ours { planner.add(inverse).await? } else { planner.writer.push(&inverse)? }
         }
         Self::checked(planner.writer.finish()?)
+    }
+
+    /// Calls `each` for the keys that earlier runs have handled, but that lack their earlier state:
+    /// they were left alone, or have been changed or undone since. No run writes them again.
+    ///
+    /// # Errors
+    ///
+    /// If `each` fails, or the plan or the keys cannot be read.
+    pub async fn check_finished<E: From<RollbackError>>(
+        &mut self,
+        client: &Client,
+        mut each: impl FnMut(Step) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let view = self.current_view(client).await?;
+        let (mut records, mut steps) = (OrderedLookup::new(&view, &self.header), self.all_steps()?);
+        for _ in 0..steps.finished {
+            let step: Step = steps.next()?.ok_or(RollbackError::Damaged)?;
+            if step.is_write() && !step.is_reached(records.find(&step.key).await?.as_ref()) {
+                each(step)?;
+            }
+        }
+        Ok(())
     }
 
     /// Moves the plan to a new file that only its owner can read. Progress is recorded there.
@@ -209,6 +245,11 @@ impl Plan {
     /// The revision of the cluster when the plan was made.
     pub fn revision(&self) -> i64 {
         self.header.revision
+    }
+
+    /// The revision to which the plan returns.
+    pub fn target_revision(&self) -> i64 {
+        self.header.target_revision
     }
 
     /// The number of keys that are still to be written.
@@ -261,12 +302,15 @@ impl Plan {
     }
 
     async fn current_view(&self, client: &Client) -> Result<View, RollbackError> {
-        let PlanHeader { cluster_id, revision, prefixes, is_exact } = &self.header;
+        let PlanHeader { cluster_id, revision, prefixes, is_exact, timeline, .. } = &self.header;
         let scope = if *is_exact { KeyScope::Exact } else { KeyScope::Prefix };
         let first = prefixes.first().ok_or(RollbackError::Damaged)?;
         let view =
             View::open_scoped(client.clone(), "the cluster".to_owned(), (scope, first), 0).await?;
-        let is_same = view.cluster_id == *cluster_id && view.revision() >= *revision;
+        let timelines = [timeline, &timeline_of(client).await?].map(|it| it.parse::<Timeline>());
+        let is_same = matches!(timelines, [Ok(then), Ok(now)] if !then.compare(&now).differs())
+            && view.cluster_id == *cluster_id
+            && view.revision() >= *revision;
         if is_same { Ok(view) } else { Err(RollbackError::OtherCluster) }
     }
 }
@@ -307,6 +351,26 @@ impl<'a> Planner<'a> {
         self.is_alive.insert(lease, is_alive);
         Ok(is_alive)
     }
+}
+
+impl<'a> OrderedLookup<'a> {
+    fn new(view: &'a View, header: &PlanHeader) -> Self {
+        Self { cursors: header.prefixes.iter().rev().map(|it| view.scan(it)).collect(), head: None }
+    }
+
+    async fn find(&mut self, key: &Bytes) -> Result<Option<KeyValue>, RollbackError> {
+        while self.head.as_ref().is_none_or(|head| head.key < key)
+            && let Some(cursor) = self.cursors.last_mut()
+        {
+            self.head = cursor.next().await?;
+            self.cursors.pop_if(|_| self.head.is_none());
+        }
+        Ok(self.head.take_if(|head| head.key == key))
+    }
+}
+
+async fn timeline_of(client: &Client) -> Result<String, RollbackError> {
+    Ok(client.revision_times().await?.unwrap_or_default().timeline)
 }
 
 fn has_same_content(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
