@@ -30,6 +30,7 @@ pub(crate) mod user;
 pub(crate) mod watch;
 
 mod report;
+mod times;
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

@@ -36,7 +36,6 @@ mod print;
 mod profile;
 mod progress;
 mod signals;
-mod times;
 mod tree;
 mod v2;
 

@@ -3,7 +3,7 @@
 use cmdline::complete;
 
 use crate::call::Call;
-use crate::commands::inspect::{diff, export, history, import, rollback, top, usage};
+use crate::commands::inspect::{diff, export, history, if_inspect, import, rollback, top, usage};
 use crate::commands::{
     auth, autopilot, backup, ca, check, concurrency, config, console, credentials, doctor,
     downgrade, endpoint, kv, lease, limits, maintenance, member, migrate, mirror, own, role,
@@ -663,10 +663,6 @@ const fn if_checks(run: Run) -> Run {
 
 const fn if_console(run: Run) -> Run {
     if features::CONSOLE.is_on { run } else { |_: &Call| Err(features::CONSOLE.missing()) }
-}
-
-pub(crate) const fn if_inspect(run: Run) -> Run {
-    if features::INSPECT.is_on { run } else { |_: &Call| Err(features::INSPECT.missing()) }
 }
 
 const fn if_mirror(run: Run) -> Run {

@@ -182,7 +182,7 @@ fn a_full_file_keeps_whole_lines_and_a_blocked_output_delays_no_other() {
     flood(&cluster.own_etcdctl());
     let log = File::open(format!("/proc/{}/root{small}/log", cluster.members[0].process().pid()));
     cluster.members[0].terminate();
-    cluster.members[0].wait_for_log(&["dropped audit records", "too slow"]);
+    assert!(cluster.members[0].log_tail(100).contains("an output is too slow"));
     let text = std::io::read_to_string(log.expect("it exists")).expect("it is readable");
     assert_eq!(text.lines().map(records_in).sum::<u64>(), 20);
 }

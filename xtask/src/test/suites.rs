@@ -60,7 +60,7 @@ const PACKAGING: &[&str] = &["compose::", "dockerfile::", "packages::"];
 /// Container tests that need a server with optional components.
 const OPTIONAL: &[&str] = &["_fjall", "_redb", "_rocksdb", "_sled", "over_quic", "with_raftrs"];
 
-/// Black-box tests of the docs, of rollbacks and the audit log, and of compatibility with released versions.
+/// Black-box tests of the docs, rollbacks, the audit log, and compatibility with releases.
 const CI_BLACKBOX: &[&str] =
     &["audit::", "docs::", "inspect::rollback", "released::", "release_0_1_3"];
 

@@ -14,9 +14,11 @@ use bytes::Bytes;
 use tools::inspect::{ReadError, View};
 
 use crate::call::{Call, cause};
+use crate::command::Run;
+use crate::commands::times::{self, TimeFlag};
 use crate::failure::Failure;
+use crate::features;
 use crate::flags::{Flag, FlagType};
-use crate::times::{self, TimeFlag};
 
 const SEPARATOR: Flag =
     Flag::new("separator", FlagType::String, "character that ends each level of a key")
@@ -24,6 +26,11 @@ const SEPARATOR: Flag =
 
 /// The largest `--depth`.
 const DEPTH_MAX: i64 = tools::inspect::DEPTH_MAX as i64;
+
+/// In a build without these commands, replaces one with an error that names the feature.
+pub(crate) const fn if_inspect(run: Run<Call>) -> Run<Call> {
+    if features::INSPECT.is_on { run } else { |_: &Call| Err(features::INSPECT.missing()) }
+}
 
 /// The argument of a command; empty if there is none.
 fn prefix(call: &Call, command: &str) -> Result<Bytes, Failure> {

@@ -9,10 +9,10 @@ use go::{Base, parse_int, quote};
 
 use crate::call::Call;
 use crate::commands::text;
+use crate::commands::times::{self, TimeFlag};
 use crate::failure::{Exit, Failure, write_out};
 use crate::flags::{Flag, FlagType, Parsed};
 use crate::print::{Answer, Format, Show};
-use crate::times::{self, TimeFlag};
 
 pub(crate) static COMPACTION_FLAGS: [Flag; 1] = [Flag::new(
     "physical",

@@ -1,15 +1,14 @@
 //! The audit log: who has done what, as JSON lines.
 //!
-//! A call starts an [`AuditRecord`] before its handler consumes the request, and finishes it with
-//! the result. The line goes into a bounded buffer for each output, which the program drains. A call
-//! never waits for that: if the buffer is full, the record is dropped and counted.
+//! A call starts a record (`shared/audit_record.rs`) before its handler consumes the request, and
+//! finishes it with the result. The line goes into a bounded buffer for each output, which the
+//! program drains. A call never waits for that: a full buffer drops the record, and counts it.
 //!
 //! `subject.rs` copies named fields from each request, so no value, password or token can reach a
 //! record. Error messages can quote a request, so only etcd's fixed ones are logged.
 
-mod line;
-mod record;
-mod subject;
+pub(crate) mod line;
+pub(crate) mod subject;
 
 use std::mem;
 use std::sync::Arc;
@@ -20,8 +19,6 @@ use metrics::Page;
 use parking_lot::{Condvar, Mutex};
 
 use self::line::JsonLine;
-pub(crate) use self::record::AuditRecord;
-pub(crate) use self::subject::{AuditClass, KeyOperation, Subject};
 
 /// Lines that wait for an output. This is about 20,000 puts.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
@@ -39,7 +36,7 @@ pub struct AuditFilter {
 /// The audit log of a member.
 #[derive(Debug)]
 pub struct AuditLog {
-    filter: AuditFilter,
+    pub(crate) filter: AuditFilter,
     queues: Vec<Arc<AuditQueue>>,
 }
 
@@ -56,6 +53,10 @@ impl AuditLog {
     #[must_use]
     pub fn new(filter: AuditFilter, queues: Vec<Arc<AuditQueue>>) -> Self {
         Self { filter, queues }
+    }
+
+    pub(crate) fn push(&self, line: &[u8]) {
+        self.queues.iter().for_each(|queue| queue.push(line));
     }
 
     pub(crate) fn show(&self, page: &mut Page) {

@@ -1,5 +1,6 @@
 //! The state and the functions that all services share.
 
+pub(crate) mod audit_record;
 pub(crate) mod fair_scheduling;
 pub(crate) mod identify;
 pub(crate) mod logins;

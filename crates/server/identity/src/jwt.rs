@@ -29,7 +29,7 @@ pub struct Jwt {
     /// The encoded header of the tokens that this value signs.
     header: String,
     ttl: Duration,
-    /// The claims of recent tokens. A signature check costs more than most requests, and rate limits
+    /// The claims of recent tokens. A signature check costs more than a request, and rate limits
     /// and the audit log identify a caller again.
     verified: RwLock<HashMap<Box<str>, Map<String, Value>>>,
 }

@@ -55,6 +55,7 @@ mod autopilot_tasks;
 mod conversion;
 mod failure;
 mod force;
+mod log;
 mod member;
 mod parts;
 mod peer_client;

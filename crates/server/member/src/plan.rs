@@ -32,9 +32,9 @@ use units::NodeId;
 
 use crate::failure::Failure;
 use crate::force;
+use crate::log::audit::AuditWriter;
 use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, TransportSite};
 use crate::peer_client::Reach;
-use crate::program::log::audit::AuditWriter;
 use crate::security::Security;
 
 /// The configuration and the chosen parts of a member, after all checks.

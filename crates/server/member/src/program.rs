@@ -1,6 +1,5 @@
 //! The program: reads arguments, runs a member, and returns an exit code.
 
-pub(crate) mod log;
 mod notify;
 
 use std::io::{self, Write};
@@ -23,8 +22,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{Dispatch, Level, error, info, warn};
 
-use self::log::{Log, last_word};
 use crate::failure::End;
+use crate::log::{Log, last_word};
 use crate::plan::CheckedConfig;
 use crate::serving::Routes;
 use crate::{Assembly, Member};

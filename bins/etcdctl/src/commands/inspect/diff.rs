@@ -6,12 +6,12 @@ use tools::inspect::{Cell, Change, Diff, DiffOptions, View, describe, escape};
 use super::{explained, number, prefix, read};
 use crate::call::Call;
 use crate::commands::report::Report;
+use crate::commands::times::{self, TimeFlag};
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType, Parsed};
 use crate::global::{self, Settings};
 use crate::offline::Offline;
 use crate::password;
-use crate::times::{self, TimeFlag};
 
 pub(crate) static FLAGS: [Flag; 16] = [
     Flag::new("exit-code", FlagType::Bool, "exit with 1 if there are differences"),

@@ -8,10 +8,10 @@ use tools::inspect::Export;
 
 use super::{number, prefix, unread, view};
 use crate::call::Call;
+use crate::commands::times::{self, TimeFlag};
 use crate::failure::{Failure, write_out};
 use crate::flags::{Flag, FlagType};
 use crate::print::Format;
-use crate::times::{self, TimeFlag};
 
 pub(crate) static FLAGS: [Flag; 3] = [
     Flag::new("output", FlagType::String, "file to write when complete; - means standard output")

@@ -7,14 +7,13 @@ use proto::mvccpb::KeyValue;
 use recovery::times::{Ambiguity, RevisionTimes, TimeMap};
 use tools::inspect::{Cell, History, HistoryItem, KeyScope, View, describe, escape};
 
-use super::{number, read};
+use super::{if_inspect, number, read};
 use crate::call::Call;
 use crate::command::Command;
 use crate::commands::report::Report;
+use crate::commands::times::{self, TimeFlag};
 use crate::failure::Failure;
 use crate::flags::{Flag, FlagType};
-use crate::times::{self, TimeFlag};
-use crate::tree::if_inspect;
 
 pub(crate) const COMMAND: Command<Call> = Command::new(
     "history",

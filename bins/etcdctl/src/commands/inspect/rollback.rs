@@ -8,17 +8,18 @@ use std::num::NonZero;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{self, Path, PathBuf};
 
-use tools::inspect::rollback::{Plan, RollbackError};
+use tools::inspect::rollback::Plan;
 
 use self::output::{Output, Tally};
-use super::{explained, number, unread};
-use crate::call::{Call, no_answer};
+use self::planning::{failure_of, text_flag};
+use super::{explained, if_inspect, number};
+use crate::call::Call;
 use crate::command::Command;
 use crate::commands::backup::S3_FLAGS;
+use crate::commands::times;
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType};
-use crate::tree::if_inspect;
-use crate::{offline, times};
+use crate::offline;
 
 pub(crate) const COMMAND: Command<Call> = Command::new(
     "rollback",
@@ -206,31 +207,4 @@ fn command(call: &Call, words: &[&[u8]]) -> Result<String, Failure> {
         &call.settings()?.shown_flags(),
         &[&[&b"rollback"[..]], &limits[..], words].concat(),
     ))
-}
-
-/// The value of a flag, if it is set. An empty one usually comes from an unset shell variable.
-fn text_flag<'a>(call: &'a Call, flag: &str) -> Result<Option<&'a str>, Failure> {
-    match call.flags.given(flag).then(|| call.flags.string(flag)) {
-        Some("") => Err(Failure::arguments(format!("empty string is passed to --{flag} option"))),
-        value => Ok(value),
-    }
-}
-
-fn failure_of(error: RollbackError) -> Failure {
-    match error {
-        RollbackError::Read(error) => unread(error),
-        RollbackError::Request(error @ client::Error::Refused { code, .. })
-            if !matches!(code, client::Code::Unavailable | client::Code::DeadlineExceeded) =>
-        {
-            no_answer(error)
-        }
-        RollbackError::Request(error) => {
-            explained("the last request may have been applied", no_answer(error))
-        }
-        RollbackError::NotAtomic(_) => {
-            Failure::new(Exit::Error, format!("{error}; lower --max-txn-ops to use several"))
-        }
-        RollbackError::File(_) => Failure::new(Exit::Io, error.to_string()),
-        error => error.into(),
-    }
 }

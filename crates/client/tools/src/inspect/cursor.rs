@@ -168,13 +168,13 @@ impl View {
         }
     }
 
-    /// A cursor for reading all keys. The response to a range counts the remaining keys, which takes
+    /// A cursor for reading all keys. A range counts the remaining keys, which takes
     /// quadratic time at an old revision, and on etcd. A stream does not count them.
     pub(super) fn scan(&self, prefix: &Bytes) -> Cursor<'_> {
         Cursor { uses_streams: true, ..self.cursor(prefix) }
     }
 
-    /// Reads the start of a stream. It is not kept open, because its unread data could delay others.
+    /// Reads the start of a stream. It is not kept open, because unread data could delay others.
     /// `None` means that it has failed before its first key.
     async fn streamed_page(&self, keys: Keys) -> Option<RangeResponse> {
         let mut stream =

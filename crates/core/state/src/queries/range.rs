@@ -99,7 +99,7 @@ pub(crate) fn beginning(
     Ok(Ok(Query::new(request).answer(reader, at, bytes_max)?.expect("sorting has no limit")))
 }
 
-/// Like [`beginning`], for a chunk of a stream in key order. It counts only its own records, because
+/// Like [`beginning`], for a stream in key order. It counts only its own records, because
 /// counting the rest for each chunk takes quadratic time at an old revision.
 pub(crate) fn chunk(
     reader: &Reader<'_>,

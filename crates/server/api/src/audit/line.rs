@@ -20,11 +20,11 @@ thread_local! {
 
 /// A line, or some of its fields. Each field is followed by a comma.
 #[derive(Debug, Default)]
-pub(super) struct JsonLine(Vec<u8>);
+pub(crate) struct JsonLine(Vec<u8>);
 
 impl JsonLine {
     /// Starts a line with the current time.
-    pub(super) fn start(operation: &'static str) -> Self {
+    pub(crate) fn start(operation: &'static str) -> Self {
         let mut line = Self(Vec::with_capacity(USUAL_BYTES));
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         line.raw("{\"time\":\"");
@@ -42,7 +42,7 @@ impl JsonLine {
     }
 
     /// Adds text from a client. Bytes that are not UTF-8 go into `<name>_base64`, as in an export.
-    pub(super) fn text(&mut self, name: &str, bytes: &[u8]) {
+    pub(crate) fn text(&mut self, name: &str, bytes: &[u8]) {
         let kept = &bytes[..bytes.len().min(TEXT_BYTES_MAX)];
         let is_plain =
             |byte: &u8| (b' '..=b'~').contains(byte) & (*byte != b'"') & (*byte != b'\\');
@@ -58,13 +58,13 @@ impl JsonLine {
 
     /// Adds text that needs no escaping.
     #[inline]
-    pub(super) fn word(&mut self, name: &str, word: &str) {
+    pub(crate) fn word(&mut self, name: &str, word: &str) {
         self.open(name, "\"");
         self.raw(word);
         self.raw("\",");
     }
 
-    pub(super) fn address(&mut self, name: &str, address: std::net::SocketAddr) {
+    pub(crate) fn address(&mut self, name: &str, address: std::net::SocketAddr) {
         let std::net::IpAddr::V4(ip) = address.ip().to_canonical() else {
             return self.word(name, &address.to_string());
         };
@@ -77,17 +77,17 @@ impl JsonLine {
         self.raw("\",");
     }
 
-    pub(super) fn number(&mut self, name: &str, number: impl itoa::Integer) {
+    pub(crate) fn number(&mut self, name: &str, number: impl itoa::Integer) {
         self.open(name, itoa::Buffer::new().format(number));
         self.raw(",");
     }
 
-    pub(super) fn bool(&mut self, name: &str, value: bool) {
+    pub(crate) fn bool(&mut self, name: &str, value: bool) {
         self.open(name, if value { "true," } else { "false," });
     }
 
     /// Adds a list with an object for each item.
-    pub(super) fn objects<T>(&mut self, name: &str, items: &[T], fields: impl Fn(&mut Self, &T)) {
+    pub(crate) fn objects<T>(&mut self, name: &str, items: &[T], fields: impl Fn(&mut Self, &T)) {
         self.open(name, "[");
         for item in items {
             self.raw("{");
@@ -97,11 +97,11 @@ impl JsonLine {
         self.close("],");
     }
 
-    pub(super) fn append(&mut self, fields: &Self) {
+    pub(crate) fn append(&mut self, fields: &Self) {
         self.0.extend_from_slice(&fields.0);
     }
 
-    pub(super) fn end(mut self) -> Vec<u8> {
+    pub(crate) fn end(mut self) -> Vec<u8> {
         self.close("}\n");
         self.0
     }

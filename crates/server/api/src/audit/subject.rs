@@ -41,24 +41,24 @@ pub(crate) enum KeyOperation {
 
 /// A key or a range in a record.
 #[derive(Debug)]
-pub(super) struct KeyAccess {
-    pub(super) operation: KeyOperation,
-    pub(super) key: Bytes,
-    pub(super) range_end: Bytes,
+pub(crate) struct KeyAccess {
+    pub(crate) operation: KeyOperation,
+    pub(crate) key: Bytes,
+    pub(crate) range_end: Bytes,
     /// The number of keys that a deletion has removed.
-    pub(super) deleted: Option<i64>,
+    pub(crate) deleted: Option<i64>,
 }
 
 /// The parts of a request that are logged.
 #[derive(Debug)]
 pub(crate) struct Subject {
-    pub(super) class: AuditClass,
-    pub(super) keys: Vec<KeyAccess>,
-    pub(super) details: JsonLine,
+    pub(crate) class: AuditClass,
+    pub(crate) keys: Vec<KeyAccess>,
+    pub(crate) details: JsonLine,
     /// The keys of a transaction depend on its result.
-    pub(super) txn: Option<pb::TxnRequest>,
+    pub(crate) txn: Option<pb::TxnRequest>,
     /// The name in a login.
-    pub(super) claimed_user: Option<String>,
+    pub(crate) claimed_user: Option<String>,
 }
 
 /// A request that can be audited.
@@ -67,7 +67,7 @@ pub(crate) trait Audited {
 }
 
 impl KeyOperation {
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Compare => "compare",
             Delete => "delete",
@@ -109,7 +109,7 @@ impl Subject {
     }
 
     /// Adds the keys of the branches that ran. Without a response, it adds all keys.
-    pub(super) fn add_txn(&mut self, txn: &pb::TxnRequest, response: Option<&TxnResponse>) {
+    pub(crate) fn add_txn(&mut self, txn: &pb::TxnRequest, response: Option<&TxnResponse>) {
         for compare in &txn.compare {
             self.range(Compare, &compare.key, &compare.range_end);
         }
@@ -144,11 +144,11 @@ impl Subject {
         self
     }
 
-    pub(super) fn member(&mut self, id: u64) -> &mut Self {
+    pub(crate) fn member(&mut self, id: u64) -> &mut Self {
         self.text("member", format!("{id:x}"))
     }
 
-    pub(super) fn lease(&mut self, id: i64) -> &mut Self {
+    pub(crate) fn lease(&mut self, id: i64) -> &mut Self {
         if id == 0 { self } else { self.text("lease", format!("{id:016x}")) }
     }
 

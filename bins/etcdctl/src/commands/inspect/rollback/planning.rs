@@ -6,17 +6,16 @@ use backup::RestorePoint;
 use bytes::Bytes;
 use client::{Client, Get, Reason};
 use recovery::Timeline;
-use tools::inspect::rollback::{Plan, PlanOptions};
+use tools::inspect::rollback::{Plan, PlanOptions, RollbackError};
 use tools::inspect::{KeyScope, ReadError, View};
 
-use super::{failure_of, text_flag};
-use crate::call::Call;
+use crate::call::{Call, no_answer};
 use crate::commands::backup::{store, with_identities};
 use crate::commands::inspect::{explained, number, read, unread};
+use crate::commands::times::{self, TimeFlag};
 use crate::failure::{Exit, Failure};
 use crate::features::BACKUP;
 use crate::offline::{self, Offline};
-use crate::times::{self, TimeFlag};
 
 /// The flags that select the keys of a new plan, and their earlier state.
 const KEY_FLAGS: [&str; 5] = ["all", "deleted-only", "exact", "include-leased", "undo-rev"];
@@ -174,4 +173,31 @@ fn open_backup(
         ));
     }
     Ok((offline::open_backup(call.runtime()?, &store, point)?, revision))
+}
+
+/// The value of a flag, if it is set. An empty one usually comes from an unset shell variable.
+pub(super) fn text_flag<'a>(call: &'a Call, flag: &str) -> Result<Option<&'a str>, Failure> {
+    match call.flags.given(flag).then(|| call.flags.string(flag)) {
+        Some("") => Err(Failure::arguments(format!("empty string is passed to --{flag} option"))),
+        value => Ok(value),
+    }
+}
+
+pub(super) fn failure_of(error: RollbackError) -> Failure {
+    match error {
+        RollbackError::Read(error) => unread(error),
+        RollbackError::Request(error @ client::Error::Refused { code, .. })
+            if !matches!(code, client::Code::Unavailable | client::Code::DeadlineExceeded) =>
+        {
+            no_answer(error)
+        }
+        RollbackError::Request(error) => {
+            explained("the last request may have been applied", no_answer(error))
+        }
+        RollbackError::NotAtomic(_) => {
+            Failure::new(Exit::Error, format!("{error}; lower --max-txn-ops to use several"))
+        }
+        RollbackError::File(_) => Failure::new(Exit::Io, error.to_string()),
+        error => error.into(),
+    }
 }

@@ -9,14 +9,17 @@ use services::v2::{
 };
 use services::{Caller, async_trait};
 
-use super::MemberSession;
 use super::rights::V2Login;
-use crate::audit::{AuditClass, AuditLog, AuditRecord, KeyOperation, Subject};
+use crate::audit::AuditLog;
+use crate::audit::subject::{AuditClass, KeyOperation, Subject};
 use crate::shared::Shared;
+use crate::shared::audit_record::AuditRecord;
 
 pub(super) struct AuditedSession {
     log: Arc<AuditLog>,
-    session: MemberSession,
+    shared: Shared,
+    caller: Caller,
+    session: Box<dyn Session>,
     user: String,
 }
 
@@ -27,7 +30,7 @@ impl AuditedSession {
         shared: &Shared,
         caller: &Caller,
         login: V2Login,
-        session: Result<MemberSession, Failure>,
+        session: Result<impl Session + 'static, Failure>,
     ) -> Result<Self, Failure> {
         let mut record =
             AuditRecord::new(log, shared, caller, "v2/Login", Subject::new(AuditClass::IfDenied));
@@ -38,12 +41,17 @@ impl AuditedSession {
             session.as_ref().err()
         });
         let user = if login.has_failed { String::new() } else { login.user };
-        Ok(Self { log: Arc::clone(log), session: session?, user })
+        Ok(Self {
+            log: Arc::clone(log),
+            shared: shared.clone(),
+            caller: caller.clone(),
+            session: Box::new(session?),
+            user,
+        })
     }
 
     fn record(&self, name: &'static str, subject: Subject) -> Box<AuditRecord<'_>> {
-        let MemberSession { shared, caller, .. } = &self.session;
-        let mut record = AuditRecord::new(&self.log, &shared.service, caller, name, subject);
+        let mut record = AuditRecord::new(&self.log, &self.shared, &self.caller, name, subject);
         record.set_user(&self.user);
         record
     }

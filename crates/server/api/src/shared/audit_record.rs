@@ -8,9 +8,9 @@ use services::v2::Failure;
 use services::{Caller, SplicedRange};
 use tonic::{Code, Status};
 
-use super::AuditLog;
-use super::line::JsonLine;
-use super::subject::{AuditClass, Audited, KeyAccess, KeyOperation, Subject};
+use crate::audit::AuditLog;
+use crate::audit::line::JsonLine;
+use crate::audit::subject::{AuditClass, Audited, KeyAccess, KeyOperation, Subject};
 use crate::shared::Shared;
 
 /// A call in progress. It is logged when it is dropped, so a canceled write is logged too.
@@ -212,8 +212,7 @@ impl Drop for AuditRecord<'_> {
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }
-            let line = self.line();
-            self.log.queues.iter().for_each(|queue| queue.push(&line));
+            self.log.push(&self.line());
         }
     }
 }
@@ -221,7 +220,9 @@ impl Drop for AuditRecord<'_> {
 /// The header of a response that has read or written keys.
 fn header_of(response: &dyn Any) -> Option<pb::ResponseHeader> {
     macro_rules! first_of {
-        ($($response:ty),*) => { None$(.or_else(|| response.downcast_ref::<$response>()?.header))* };
+        ($($response:ty),*) => {
+            None$(.or_else(|| response.downcast_ref::<$response>()?.header))*
+        };
     }
     first_of!(
         spliced::PutResponse,

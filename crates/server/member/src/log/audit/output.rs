@@ -7,7 +7,7 @@ use std::path::Path;
 
 use config::{LogLevel, LogOutput, Rotation};
 
-use crate::program::log::Output;
+use crate::log::Output;
 
 /// The size of a write. Files are rotated only between writes.
 const CHUNK_BYTES: usize = 64 << 10;

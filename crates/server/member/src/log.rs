@@ -139,7 +139,7 @@ impl Subscriber for Log {
 
 /// The folder of etcdd's crates, as the compiler names it. The path is relative if this workspace
 /// is built, and absolute if another workspace uses these crates.
-const CRATES: &str = file!().split_at(file!().len() - "server/member/src/program/log.rs".len()).0;
+const CRATES: &str = file!().split_at(file!().len() - "server/member/src/log.rs".len()).0;
 
 /// Whether a source file belongs to etcdd, or to a program that is built on it. The paths of such a
 /// program are relative to its workspace. Those of libraries are absolute.
