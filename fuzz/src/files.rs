@@ -218,7 +218,7 @@ pub(crate) fn check_time_map(input: &[u8]) -> bool {
     let times = RevisionTimes::new(&map);
     for probe in 0..30 {
         for revision in
-            [map.revision_at(probe), map.revision_counted_back(probe)].into_iter().flatten()
+            [map.revision_at(probe), map.revision_by_current_clock(probe)].into_iter().flatten()
         {
             assert!(map.samples().any(|sample| sample.revision == revision));
         }

@@ -44,7 +44,8 @@ const PURE: &[Pure] = &[
     pure("crates/etcd/proto", &["bytes", "prost", "tonic", "tonic-prost"]),
     pure("crates/consensus/raft", &["bytes"]),
     pure("crates/raftlog/contract", &["bytes", "fastrand", "parking_lot"]),
-    pure("crates/core/recovery", &["prost", "serde"]),
+    // `xxhash-rust`: the checksums in the time map.
+    pure("crates/core/recovery", &["prost", "serde", "xxhash-rust"]),
     pure("crates/core/scheduler", &[]),
     // `serde_json`: etcd stores its members as JSON, in the log and in the engine. `base64`:
     // commands contain the hashes of passwords in this form. `bcrypt`: etcd 3.4 logs passwords

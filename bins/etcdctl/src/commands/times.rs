@@ -60,7 +60,7 @@ pub(crate) fn open(
     };
     let revision = match (time, offline.backups()?) {
         (None, _) => revision,
-        (Some(time), Some(store)) => time.in_backups(call, &store, None)?.report()?,
+        (Some(time), Some(store)) => time.in_backups(call, &store, None, None)?.report()?,
         (Some(time), None) => return Err(time.unsupported(&offline.name())),
     };
     Ok((offline.open(call.runtime()?, revision)?, revision))
@@ -121,14 +121,15 @@ impl TimeFlag {
         Ok(lookup)
     }
 
-    /// Looks the time up in the manifests of backups. `now` is a member's time, if one runs.
+    /// Looks the time up in the backups up to `last`. `now` is a member's time, if one runs.
     pub(crate) fn in_backups(
         self,
         call: &Call,
         store: &Store,
+        last: Option<u64>,
         now: Option<i64>,
     ) -> Result<TimeLookup, Failure> {
-        let map = call.wait(backup::times(store))??;
+        let map = call.wait(backup::times(store, last))??;
         if map.last().is_none() {
             call.wait(backup::select(store, backup::RestorePoint::Newest))??;
             return Err(self.unsupported("this backup target"));
@@ -138,8 +139,10 @@ impl TimeFlag {
 
     fn in_map(self, map: &TimeMap, now: i64) -> TimeLookup {
         let (second, revision) = match self.time {
-            PastTime::Ago(seconds) => (now - seconds, map.revision_counted_back(now - seconds)),
-            PastTime::At(second) => (second, map.revision_at(second)),
+            PastTime::Ago(seconds) => (now - seconds, map.revision_by_current_clock(now - seconds)),
+            PastTime::At(second) => {
+                (second, map.revision_at(second).and(map.revision_by_current_clock(second)))
+            }
         };
         TimeLookup { revision, second, now, side: self.side }
     }

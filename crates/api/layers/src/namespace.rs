@@ -7,12 +7,13 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::historypb::{TimesRequest, TimesResponse};
 use proto::limits::{LimitAction, LimitChange, LimitList};
 use proto::mvccpb::KeyValue;
 use proto::{Reason, etcdserverpb as pb, inspectpb, limitspb, v3electionpb as elect, v3lockpb};
 use services::{
-    Caller, Election, Inspect, Kv, Lease, Limits, Lock, Maintenance, Messages, Services, Status,
-    Watch, async_trait, status,
+    Caller, Election, History, Inspect, Kv, Lease, Limits, Lock, Maintenance, Messages, Services,
+    Status, Watch, async_trait, status,
 };
 
 use crate::keys::{KeyRange, LOWEST};
@@ -37,6 +38,7 @@ pub fn namespace(mut services: Services, prefix: Bytes) -> Services {
         services.election = layer.clone();
         services.maintenance = layer.clone();
         services.limits = layer.clone();
+        services.history = layer.clone();
         services.inspect = layer;
     }
     services
@@ -385,6 +387,19 @@ impl Maintenance for Namespace {
 }
 
 /// Lists and changes only the quotas within the namespace. The empty prefix stands for all of it.
+#[async_trait]
+impl History for Namespace {
+    async fn revision_times(
+        &self,
+        caller: &Caller,
+        request: TimesRequest,
+    ) -> Result<TimesResponse, Status> {
+        let mut response = self.upstream.history.revision_times(caller, request).await?;
+        response.has_namespace = true;
+        Ok(response)
+    }
+}
+
 #[async_trait]
 impl Limits for Namespace {
     async fn limits_list(

@@ -71,11 +71,13 @@ pub async fn select(store: &Store, point: RestorePoint) -> Result<Manifest, Erro
     Catalog::read(store).await?.select(point).await
 }
 
-/// The map from time to revision of the newest history. A damaged manifest leaves a gap.
-pub async fn times(store: &Store) -> Result<TimeMap, Error> {
+/// The map from time to revision of the newest history up to the backup `last`.
+/// A damaged manifest leaves a gap.
+pub async fn times(store: &Store, last: Option<u64>) -> Result<TimeMap, Error> {
     let catalog = Catalog::read(store).await?;
-    let mut all =
-        stream::iter(&catalog.numbers).map(|it| catalog.manifest(*it)).buffered(READS_MAX);
+    let mut all = stream::iter(catalog.numbers.range(..=last.unwrap_or(u64::MAX)))
+        .map(|it| catalog.manifest(*it))
+        .buffered(READS_MAX);
     let (mut slices, mut previous) = (Vec::new(), None::<Manifest>);
     while let Some(read) = all.next().await {
         let backup = match read {

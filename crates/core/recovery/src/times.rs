@@ -188,12 +188,12 @@ impl TimeMap {
         Err(AmbiguousTime { cause, nearest })
     }
 
-    /// Like [`revision_at`](Self::revision_at), for a time that was counted back from the present.
+    /// Like [`revision_at`](Self::revision_at), but uses only the samples since the last jump.
     ///
     /// # Errors
     ///
-    /// Also when the clock has jumped since then, because the count is off by the jump.
-    pub fn revision_counted_back(&self, second: i64) -> Result<i64, AmbiguousTime> {
+    /// Also when the clock has jumped since then, because it may have been wrong before.
+    pub fn revision_by_current_clock(&self, second: i64) -> Result<i64, AmbiguousTime> {
         let Some((at, jump)) = self.samples().enumerate().filter(|it| it.1.follows_jump).last()
         else {
             return self.revision_at(second);

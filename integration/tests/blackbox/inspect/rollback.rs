@@ -105,7 +105,11 @@ fn a_stopped_rollback_is_resumed_and_undone_from_its_file_after_a_compaction() {
     let resume = ["rollback", "-y", "--resume", &file];
     fails(&ctl, &resume, "6 written, 0 already done, 2 left alone");
     assert_eq!(contents(&ctl), "/1 newer /2 v /3 v /4 v /5 v /6 v /7 v /8 v /9 v");
-    run(&ctl, &format!("rollback -y --undo={file} --plan-file={file}.undo"));
+    fails(
+        &ctl,
+        &["rollback", "-y", "--undo", &file, &format!("--plan-file={file}.undo")],
+        "not rolled back: 1",
+    );
     fails(&ctl, &resume, "keys that were not rolled back: 10");
     assert_eq!(contents(&ctl), "/1 newer");
 }
@@ -144,11 +148,47 @@ fn a_history_that_a_restore_has_discarded_is_used_only_on_request() {
         &["rollback", "k", "-y", "--from-snapshot", &db, "--time", &recorded_time(&ctl)],
         "no times",
     );
-    fails(&ctl, &["rollback", "k", "-y", "--from-backup", &backups], "pass --rev 3 --number 1");
-    for (flags, expected) in [("--rev=2", "k shared"), ("--rev=3 --number=1", "k discarded")] {
+    fails(&ctl, &["rollback", "k", "-y", "--from-backup", &backups], "pass --other-history");
+    for (flags, expected) in
+        [("--rev=2", "k shared"), ("--number=1 --other-history", "k discarded")]
+    {
         run(&ctl, &format!("rollback k -y --from-backup={backups} {flags}"));
         assert_eq!(contents(&ctl), expected);
     }
+}
+
+/// etcd has no timeline that would tell.
+#[test]
+fn the_keys_reveal_a_plan_or_a_snapshot_of_another_history() {
+    let (mut cluster, ctl) = etcd(&[]);
+    let [db, plan] = ["db", "plan"].map(|it| cluster.path().join(it).display().to_string());
+    for line in [
+        "put k old",
+        &format!("snapshot save {db}"),
+        &format!("rollback k --rev=1 --dry-run --plan-file={plan}"),
+    ] {
+        run(&ctl, line);
+    }
+    cluster.members[0].kill();
+    cluster.members[0].wipe();
+    cluster.members[0].start();
+    run(&ctl, "put k new");
+    fails(&ctl, &["rollback", "-y", "--resume", &plan], "another cluster");
+    fails(&ctl, &["rollback", "k", "-y", "--from-snapshot", &db], "pass --other-history");
+    assert_eq!(contents(&ctl), "k new");
+}
+
+#[test]
+fn a_namespace_works_with_the_history_but_not_with_backups() {
+    let (cluster, ctl) = etcdd();
+    let proxy =
+        integration::Relay::proxy(Server::under_test(), &cluster.endpoints(), &["--namespace=/t/"]);
+    let inside = ctl.to(std::slice::from_ref(&proxy.url));
+    for line in ["put k 1", "del k", "rollback k --rev=2 -y"] {
+        run(&inside, line);
+    }
+    assert_eq!(contents(&ctl), "/t/k 1");
+    fails(&inside, &["rollback", "k", "--from-backup=backups"], "this proxy has a namespace");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use prost::Message;
 use proto::Method;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 
-use super::{etcd, etcdd, rows, run};
+use super::{etcd, etcdd, rows};
 
 /// The value of each key, and whether it has a lease.
 type State = BTreeMap<String, (String, bool)>;
@@ -128,7 +128,11 @@ fn check(cluster: &Cluster, ctl: &Etcdctl, seed: u64) {
     }
     assert_eq!(stored(ctl, &root), model, "seed {seed}: {line}\n{}", rollback.tail(50));
     if !writes.is_empty() {
-        run(ctl, &format!("rollback -y --undo={file} --plan-file={file}.undo"));
+        let undone =
+            ctl.attempt(&["rollback", "-y", "--undo", &file, &format!("--plan-file={file}.undo")]);
+        let is_known =
+            |key: &&String| [&earlier, &planned].iter().any(|it| it.get(*key) == model.get(*key));
+        assert_eq!(undone.is_ok(), writes.iter().all(is_known), "seed {seed}: {undone:?}");
     }
     for key in writes {
         if model.get(key) == earlier.get(key) {

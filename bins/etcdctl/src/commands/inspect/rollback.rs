@@ -38,7 +38,7 @@ pub(crate) const COMMAND: Command<Call> = Command::new(
 .flags(&FLAGS)
 .shared(&S3_FLAGS);
 
-static FLAGS: [Flag; 17] = [
+static FLAGS: [Flag; 18] = [
     Flag::new("all", FlagType::Bool, "roll back the whole keyspace"),
     Flag::new("deleted-only", FlagType::Bool, "restore deleted keys, and change no existing key"),
     Flag::new("dry-run", FlagType::Bool, "list the whole plan, and change no key"),
@@ -54,6 +54,11 @@ static FLAGS: [Flag; 17] = [
     Flag::new("max-txn-ops", FlagType::Int, "maximum number of keys in a transaction")
         .default("128"),
     Flag::new("number", FlagType::Int, "use the backups only up to this number"),
+    Flag::new(
+        "other-history",
+        FlagType::Bool,
+        "accept a backup or snapshot of another cluster or history",
+    ),
     Flag::new("plan-file", FlagType::String, "save the plan to this new file, also in a dry run"),
     Flag::new("resume", FlagType::String, "apply the rest of the plan in this file"),
     Flag::new("rev", FlagType::Int, "revision to return to"),
@@ -79,11 +84,11 @@ fn rollback(call: &Call) -> Result<(), Failure> {
     if resumed.is_some() {
         call.wait(plan.check_finished(&client, |step| output.stale(&step, &mut tally)))??;
     }
-    let skipped = output.plan(&mut plan)?;
+    let skipped = output.plan(&mut plan, &mut tally)?;
     if plan.writes() == 0 {
         match (skipped, tally.left_alone) {
             (0, 0) => eprintln!(
-                "Nothing to roll back: revision {} needs no write",
+                "Nothing to roll back: revision {} needs no write. Is it before the mistake?",
                 plan.target_revision()
             ),
             _ => eprintln!("No key was changed"),

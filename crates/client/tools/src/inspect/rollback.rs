@@ -41,7 +41,10 @@ pub enum RollbackError {
     /// The file is no plan, or is incomplete.
     #[error("the file is not a rollback plan, or is damaged")]
     Damaged,
+    /// This key proves that the earlier view is not the past of the current one.
+    #[error("the source is not this cluster's past: its {} has another history", go::quote(.0))]
+    OtherHistory(bytes::Bytes),
     /// The plan is for other data.
-    #[error("the plan was made for another cluster, or before this one was restored")]
+    #[error("the plan was made for another cluster, or before this one was restored or forced")]
     OtherCluster,
 }

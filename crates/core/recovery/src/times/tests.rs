@@ -34,8 +34,8 @@ fn a_repeated_time_offers_both_revisions() {
     let map = map(&[(100, 1), (200, 1), (150, 7), (300, 7)]);
     assert_eq!(offered(map.revision_at(160)), (Ambiguity::ClockJump, vec![1, 7]));
     assert_eq!([120, 250].map(|at| map.revision_at(at)), [1, 7].map(Ok));
-    assert_eq!(map.revision_counted_back(160), Ok(7));
-    assert_eq!(offered(map.revision_counted_back(120)), (Ambiguity::ClockJump, vec![1, 7]));
+    assert_eq!(map.revision_by_current_clock(160), Ok(7));
+    assert_eq!(offered(map.revision_by_current_clock(120)), (Ambiguity::ClockJump, vec![1, 7]));
 }
 
 #[test]

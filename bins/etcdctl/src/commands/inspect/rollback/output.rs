@@ -53,7 +53,7 @@ impl Output {
     }
 
     /// Returns the number of keys that the plan skips.
-    pub(super) fn plan(&mut self, plan: &mut Plan) -> Result<u64, Failure> {
+    pub(super) fn plan(&mut self, plan: &mut Plan, tally: &mut Tally) -> Result<u64, Failure> {
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
         plan.for_each(|step| {
             let (action, reason) = match step.action() {
@@ -62,7 +62,11 @@ impl Output {
                 StepAction::Delete => ("delete", None),
                 StepAction::SkipLeased => ("skip", Some("leased; see --include-leased")),
                 StepAction::SkipExpired => ("skip", Some("its lease has ended")),
-                _ => ("skip", Some("changed by another client")),
+                _ => {
+                    tally.planned += 1;
+                    tally.left_alone += 1;
+                    ("skip", Some("changed by another client"))
+                }
             };
             let count = counts.entry(action).or_default();
             *count += 1;

@@ -19,7 +19,8 @@ use crate::offline::{self, Offline};
 
 /// The flags that select the keys of a new plan, and their earlier state.
 const KEY_FLAGS: [&str; 5] = ["all", "deleted-only", "exact", "include-leased", "undo-rev"];
-const SOURCE_FLAGS: [&str; 5] = ["from-backup", "from-snapshot", "number", "rev", "time"];
+const SOURCE_FLAGS: [&str; 6] =
+    ["from-backup", "from-snapshot", "number", "other-history", "rev", "time"];
 
 pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     if let Some(file) = text_flag(call, "resume")? {
@@ -59,12 +60,13 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     let mut options = PlanOptions::default();
     options.restores_only_deleted = call.flags.bool("deleted-only");
     options.includes_leased = call.flags.bool("include-leased");
+    options.allows_other_history = call.flags.bool("other-history");
     let planned = call.wait(Plan::between(&earlier, &current, &prefixes, options))?;
     planned.map_err(|error| explained("no key was changed", failure_of(error)))
 }
 
 fn load(call: &Call, file: &str, flag: &str, excluded: &[&str]) -> Result<Plan, Failure> {
-    refuse_with(call, flag, &[&KEY_FLAGS, &SOURCE_FLAGS, excluded].concat())?;
+    refuse_with(call, flag, &[&KEY_FLAGS[..], &SOURCE_FLAGS, excluded].concat())?;
     call.exactly::<0>(&format!("--{flag} does not go with a prefix"))?;
     let loaded = call.wait(Plan::load(Path::new(file), &call.client()?))?;
     loaded.map_err(|error| explained(&format!("{file:?}"), failure_of(error)))
@@ -94,7 +96,14 @@ fn prefixes(call: &Call) -> Result<Vec<Bytes>, Failure> {
 fn source(call: &Call, readable_key: &Bytes) -> Result<(Client, String, i64), Failure> {
     let time = TimeFlag::read(call, "")?;
     let revision = if call.flags.given("rev") { number(call, "rev", 1..=i64::MAX)? } else { 0 };
-    refuse_with(call, "number", &["time"])?;
+    if (call.flags.given("from-backup") || call.flags.given("from-snapshot"))
+        && call.answer(call.client()?.revision_times())?.is_some_and(|it| it.has_namespace)
+    {
+        return Err(Failure::arguments(
+            "this proxy has a namespace, but backups and snapshots have whole keys; connect to a \
+             member, and put the namespace before each prefix",
+        ));
+    }
     if call.flags.given("number") && !call.flags.given("from-backup") {
         return Err(Failure::arguments("--number needs --from-backup"));
     }
@@ -141,11 +150,11 @@ fn open_backup(
     let (store, cluster) =
         (with_identities(call, store(call, target.as_bytes())?)?, call.client()?);
     let member = call.answer(cluster.revision_times())?;
-    let now = member.as_ref().map(|it| it.now_seconds);
-    let revision =
-        time.map_or(Ok(revision), |time| time.in_backups(call, &store, now)?.report())?;
     let last =
         call.flags.given("number").then(|| number(call, "number", 1..=i64::MAX)).transpose()?;
+    let now = member.as_ref().map(|it| it.now_seconds);
+    let revision =
+        time.map_or(Ok(revision), |time| time.in_backups(call, &store, last, now)?.report())?;
     let point = match revision {
         0 => last.map_or(RestorePoint::Newest, RestorePoint::Number),
         _ => RestorePoint::Revision(revision, last),
@@ -162,13 +171,12 @@ fn open_backup(
         true => timeline.fork_point(chosen.timeline()) >= Some(revision),
         false => chosen.cluster_id() == format!("{:x}", header.cluster_id),
     };
-    if !is_own_past && last.is_none() {
+    if !is_own_past && !call.flags.bool("other-history") {
         return Err(Failure::new(
             Exit::Error,
             format!(
                 "revision {revision} in these backups is from another cluster, or was discarded by \
-                 a restore; to use it anyway, pass --rev {revision} --number {}",
-                chosen.number
+                 a restore; to use it anyway, pass --other-history"
             ),
         ));
     }
@@ -196,6 +204,9 @@ pub(super) fn failure_of(error: RollbackError) -> Failure {
         }
         RollbackError::NotAtomic(_) => {
             Failure::new(Exit::Error, format!("{error}; lower --max-txn-ops to use several"))
+        }
+        RollbackError::OtherHistory(_) => {
+            Failure::new(Exit::Error, format!("{error}; to use it anyway, pass --other-history"))
         }
         RollbackError::File(_) => Failure::new(Exit::Io, error.to_string()),
         error => error.into(),

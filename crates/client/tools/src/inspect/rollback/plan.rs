@@ -30,6 +30,8 @@ pub struct PlanOptions {
     pub restores_only_deleted: bool,
     /// Whether keys change that have or had a lease.
     pub includes_leased: bool,
+    /// Whether the earlier view may be of another cluster, or of a discarded history.
+    pub allows_other_history: bool,
 }
 
 /// What a plan does with a key.
@@ -161,6 +163,13 @@ impl Plan {
         for prefix in &header.prefixes {
             let mut changes = Diff::new(earlier, current, prefix, DiffOptions::default());
             while let Some(Change { key, old, new }) = changes.next().await? {
+                if !options.allows_other_history
+                    && new
+                        .as_ref()
+                        .is_some_and(|new| !can_follow(new, old.as_ref(), earlier.revision()))
+                {
+                    return Err(RollbackError::OtherHistory(key));
+                }
                 planner.add(Step { key, current: new, target: old, ..Step::default() }).await?;
             }
         }
@@ -173,9 +182,19 @@ impl Plan {
     ///
     /// If the file cannot be read and written, is damaged, or is for another cluster.
     pub async fn load(path: &Path, client: &Client) -> Result<Self, RollbackError> {
-        let plan =
+        let mut plan =
             Self::checked(PlanFile::Saved(File::options().read(true).write(true).open(path)?))?;
-        plan.current_view(client).await?;
+        let (view, revision) = (plan.current_view(client).await?, plan.revision());
+        // etcd has no timelines, and reuses revisions after a restore.
+        let (mut records, mut steps) = (OrderedLookup::new(&view, &plan.header), plan.all_steps()?);
+        while let Some(step) = steps.next::<Step>()? {
+            let found = records.find(&step.key).await?;
+            let is_older = found.as_ref().is_some_and(|it| it.mod_revision <= revision);
+            if is_older && found != step.current {
+                return Err(RollbackError::OtherCluster);
+            }
+        }
+        drop(steps);
         Ok(plan)
     }
 
@@ -371,6 +390,12 @@ impl<'a> OrderedLookup<'a> {
 
 async fn timeline_of(client: &Client) -> Result<String, RollbackError> {
     Ok(client.revision_times().await?.unwrap_or_default().timeline)
+}
+
+/// Whether writes after a revision can have led to a record from a different one.
+fn can_follow(new: &KeyValue, old: Option<&KeyValue>, revision: i64) -> bool {
+    let is_same_life = old.is_some_and(|old| old.create_revision == new.create_revision);
+    new.mod_revision > revision && (new.create_revision > revision || is_same_life)
 }
 
 fn has_same_content(one: Option<&KeyValue>, other: Option<&KeyValue>) -> bool {
