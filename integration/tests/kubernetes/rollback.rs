@@ -43,6 +43,10 @@ fn a_deleted_namespace_returns_from_the_history_and_from_an_encrypted_backup() {
         plane.first().stop(MANAGER, Signal::TERM);
 
         let node = plane.node(0);
+        // A custom resource type can have the name of the namespace.
+        let bystander = "/registry/example.com/shop/other";
+        shell(node, &format!("etcdctl put {bystander} $RANDOM"));
+        let kept = shell(node, &format!("etcdctl get {bystander}"));
         shell(node, &prepare);
         let revision = revision_before_deletion(node);
         let script = block_with("REV=4711").replace("REV=4711", &format!("REV={revision}"));
@@ -54,6 +58,7 @@ fn a_deleted_namespace_returns_from_the_history_and_from_an_encrypted_backup() {
             .wait_for_line_with(&["shop", "Active"], STEP_TIMEOUT)
             .expect("watchers see it return");
 
+        assert_eq!(shell(node, &format!("etcdctl get {bystander}")), kept);
         start_manager(&mut plane);
         let node = plane.node(0);
         wait_for_garbage_collection(node);

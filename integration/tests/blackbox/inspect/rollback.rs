@@ -37,6 +37,19 @@ fn a_small_rollback_is_one_transaction_and_prints_its_undo() {
 }
 
 #[test]
+fn revisions_are_undone_from_the_newest_to_the_oldest() {
+    let (_cluster, ctl) = etcdd();
+    for line in ["put k 1", "put k 2", "put k 3"] {
+        run(&ctl, line);
+    }
+    fails(&ctl, &["rollback", "k", "--undo-rev=3", "-y"], "0 to revert, 0 to delete, 1 to skip");
+    fails(&ctl, &["rollback", "k", "--undo-rev=4", "-y", "--max-request-bytes=50"], "of at least");
+    run(&ctl, "rollback k --undo-rev=4 -y");
+    run(&ctl, "rollback k --undo-rev=3 -y");
+    assert_eq!(contents(&ctl), "k 1");
+}
+
+#[test]
 fn nothing_is_written_without_a_scope_a_revision_and_consent() {
     let (_cluster, ctl) = etcdd();
     fill(&ctl, [("a", "1"), ("ab", "1")]);
@@ -235,7 +248,10 @@ fn old_keys_are_streamed_across_pages() {
     for (cluster, ctl) in [etcdd(), etcd(&[])] {
         fill(&ctl, (0..2_000).map(|at| (format!("/{at:04}"), "v".repeat(10_000))));
         let revision = ctl.json(&["del", "/", "--prefix"])["header"]["revision"].take();
-        let [plan, _] = run(&ctl, &format!("rollback / --undo-rev={revision} --dry-run"));
+        let [plan, _] = run(
+            &ctl,
+            &format!("rollback / --rev={} --dry-run", revision.as_i64().expect("a number") - 1),
+        );
         assert_eq!(plan, String::from_iter((0..2_000).map(|at| format!("restore  /{at:04}\n"))));
         let (_, metrics) = cluster.client().page("/metrics").expect("the member responds");
         let ranges = metrics

@@ -88,7 +88,7 @@ fn rollback(call: &Call) -> Result<(), Failure> {
     if plan.writes() == 0 {
         match (skipped, tally.left_alone) {
             (0, 0) => eprintln!(
-                "Nothing to roll back: revision {} needs no write. Is it before the mistake?",
+                "Nothing to roll back: revision {} is restored already, or has the mistake too",
                 plan.target_revision()
             ),
             _ => eprintln!("No key was changed"),

@@ -22,6 +22,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Output {
     report: Report<4>,
     listed_max: u64,
+    send_bytes_max: u64,
     progress_shown: Option<Instant>,
 }
 
@@ -42,20 +43,31 @@ impl Output {
         let listed_max =
             if is_for_people && !call.flags.bool("dry-run") { LISTED_MAX } else { u64::MAX };
         let report = Report::new(call, ["action", "key", "object", "reason"])?;
-        Ok(Self { report, listed_max, progress_shown: None })
+        Ok(Self {
+            report,
+            listed_max,
+            send_bytes_max: call.settings()?.send_bytes_max as u64,
+            progress_shown: None,
+        })
     }
 
     /// Lists a key that an earlier run has handled, and that lacks its earlier state.
     pub(super) fn stale(&mut self, step: &Step, tally: &mut Tally) -> Result<(), Failure> {
         tally.planned += 1;
         tally.left_alone += 1;
-        self.row("conflict", step, Some("changed or undone; only a new plan writes it"))
+        self.row("conflict", step, Some("changed since; after an --undo, undo that instead"))
     }
 
     /// Returns the number of keys that the plan skips.
     pub(super) fn plan(&mut self, plan: &mut Plan, tally: &mut Tally) -> Result<u64, Failure> {
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
         plan.for_each(|step| {
+            if step.is_write() && step.request_bytes() > self.send_bytes_max {
+                let (key, bytes) = (go::quote(&step.key), step.request_bytes());
+                return Err(Failure::arguments(format!(
+                    "no key was changed: {key} needs a --max-request-bytes of at least {bytes}"
+                )));
+            }
             let (action, reason) = match step.action() {
                 StepAction::Restore => ("restore", None),
                 StepAction::Revert => ("revert", None),

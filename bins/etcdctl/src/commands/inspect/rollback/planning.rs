@@ -34,7 +34,6 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     let prefixes = prefixes(call)?;
     let scope = if call.flags.bool("exact") { KeyScope::Exact } else { KeyScope::Prefix };
     let cluster = call.settings()?.source_name();
-    // A plan that starts at an earlier revision finds each later change as a conflict.
     let (start, (source, name, revision)) = if call.flags.given("undo-rev") {
         refuse_with(call, "undo-rev", &SOURCE_FLAGS)?;
         let undone: i64 = number(call, "undo-rev", 2..=i64::MAX)?;
@@ -46,7 +45,9 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     let earlier = call.wait(opening)?.map_err(|error| match &error {
         ReadError::Range { source, .. } if source.reason() == Reason::Compacted => Failure::new(
             Exit::Error,
-            format!("{error}; pass --from-backup or an older --from-snapshot, and --rev"),
+            format!(
+                "{error}; pass --from-backup or an older --from-snapshot, and a --rev to return to"
+            ),
         ),
         _ => unread(error),
     })?;
@@ -61,7 +62,17 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     options.restores_only_deleted = call.flags.bool("deleted-only");
     options.includes_leased = call.flags.bool("include-leased");
     options.allows_other_history = call.flags.bool("other-history");
-    let planned = call.wait(Plan::between(&earlier, &current, &prefixes, options))?;
+    if earlier.revision() > current.revision() && !options.allows_other_history {
+        return Err(Failure::new(
+            Exit::Error,
+            "the source is ahead of this cluster; to use it anyway, pass --other-history",
+        ));
+    }
+    let client = call.client()?;
+    let planned = call.wait(async {
+        let mut plan = Plan::between(&earlier, &current, &prefixes, options).await?;
+        if start == 0 { Ok(plan) } else { plan.rebase(&client, options).await }
+    })?;
     planned.map_err(|error| explained("no key was changed", failure_of(error)))
 }
 
@@ -153,8 +164,19 @@ fn open_backup(
     let last =
         call.flags.given("number").then(|| number(call, "number", 1..=i64::MAX)).transpose()?;
     let now = member.as_ref().map(|it| it.now_seconds);
-    let revision =
-        time.map_or(Ok(revision), |time| time.in_backups(call, &store, last, now)?.report())?;
+    let revision = time.map_or(Ok(revision), |time| {
+        let saved = time.in_backups(call, &store, last, now);
+        // The members can fill a gap, because the check below proves that the revision is theirs.
+        if !saved.as_ref().is_ok_and(|it| it.revision.is_ok())
+            && now.is_some()
+            && !call.flags.bool("other-history")
+            && let live = time.in_cluster(call, &cluster)?
+            && live.revision.is_ok()
+        {
+            return live.report();
+        }
+        saved?.report()
+    })?;
     let point = match revision {
         0 => last.map_or(RestorePoint::Newest, RestorePoint::Number),
         _ => RestorePoint::Revision(revision, last),

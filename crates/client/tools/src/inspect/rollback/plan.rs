@@ -120,8 +120,8 @@ impl Step {
         matches!(self.action(), StepAction::Restore | StepAction::Revert | StepAction::Delete)
     }
 
-    /// The key is in the comparison and in both branches.
-    pub(super) fn request_bytes(&self) -> u64 {
+    /// Its approximate size in a request. The key is in the comparison and in both branches.
+    pub fn request_bytes(&self) -> u64 {
         let value = self.target.as_ref().map_or(0, |target| target.value.len());
         (3 * self.key.len() + value + OVERHEAD_BYTES) as u64
     }
@@ -204,26 +204,25 @@ impl Plan {
     ///
     /// As [`between`](Self::between).
     pub async fn undo(&mut self, client: &Client) -> Result<Self, RollbackError> {
-        let view = self.current_view(client).await?;
-        let header = PlanHeader {
-            revision: view.revision(),
-            target_revision: self.header.revision,
-            ..self.header.clone()
-        };
         let options = PlanOptions { includes_leased: true, ..PlanOptions::default() };
-        let mut planner = Planner::new(client, &header, options)?;
-        let (mut records, mut steps) = (OrderedLookup::new(&view, &header), self.all_steps()?);
-        while let Some(step) = steps.next::<Step>()? {
-            let found = records.find(&step.key).await?;
-            if !step.is_write() || has_same_content(found.as_ref(), step.current.as_ref()) {
-                continue;
-            }
-            let is_ours = step.is_reached(found.as_ref());
-            let action = StepAction::SkipChanged.into();
-            let inverse = Step { action, key: step.key, current: found, target: step.current };
-            if is_ours { planner.add(inverse).await? } else { planner.writer.push(&inverse)? }
-        }
-        Self::checked(planner.writer.finish()?)
+        let invert = |step: Step| {
+            step.is_write().then_some(Step { current: step.target, target: step.current, ..step })
+        };
+        self.replan(client, options, self.header.revision, invert).await
+    }
+
+    /// Moves a plan that starts at an earlier revision to the current one. It skips each key whose
+    /// content has changed since.
+    ///
+    /// # Errors
+    ///
+    /// As [`between`](Self::between).
+    pub async fn rebase(
+        &mut self,
+        client: &Client,
+        options: PlanOptions,
+    ) -> Result<Self, RollbackError> {
+        self.replan(client, options, self.header.target_revision, Some).await
     }
 
     /// Calls `each` for the keys that earlier runs have handled, but that lack their earlier state:
@@ -298,6 +297,34 @@ impl Plan {
             steps.next::<()>()?;
         }
         Ok(steps)
+    }
+
+    async fn replan(
+        &mut self,
+        client: &Client,
+        options: PlanOptions,
+        target_revision: i64,
+        convert: fn(Step) -> Option<Step>,
+    ) -> Result<Self, RollbackError> {
+        let view = self.current_view(client).await?;
+        let header =
+            PlanHeader { revision: view.revision(), target_revision, ..self.header.clone() };
+        let mut planner = Planner::new(client, &header, options)?;
+        let (mut records, mut steps) = (OrderedLookup::new(&view, &header), self.all_steps()?);
+        while let Some(step) = steps.next()? {
+            let Some(step) = convert(step) else { continue };
+            let current = records.find(&step.key).await?;
+            if has_same_content(current.as_ref(), step.current.as_ref()) {
+                planner.add(Step { current, ..step }).await?;
+            } else if !step.is_reached(current.as_ref()) {
+                planner.writer.push(&Step {
+                    action: StepAction::SkipChanged.into(),
+                    current,
+                    ..step
+                })?;
+            }
+        }
+        Self::checked(planner.writer.finish()?)
     }
 
     fn all_steps(&mut self) -> Result<FrameReader<'_>, RollbackError> {
