@@ -91,8 +91,9 @@ fn leased_keys_are_listed_and_never_outlive_their_lease() {
     run(&ctl, "del /alive");
     ctl.run(&["lease", "revoke", &ended]);
     assert_eq!(run(&ctl, "rollback / --rev=3 -y")[0].matches("(leased;").count(), 2);
-    let [plan, _] = run(&ctl, "rollback / --rev=3 -y --include-leased");
-    assert_eq!(plan, "restore  /alive\nskip     /ended  (its lease has ended)\n");
+    let output = ctl.output(&["rollback", "/", "--rev=3", "-y", "--include-leased"], "");
+    assert_eq!(output.stdout, b"restore  /alive\nskip     /ended  (its lease has ended)\n");
+    assert_eq!(output.status.code(), Some(1));
     assert_eq!(rows(&ctl, &["export"])[0]["lease"], format!("{alive:0>16}"));
 }
 

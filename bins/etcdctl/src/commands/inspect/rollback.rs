@@ -88,7 +88,7 @@ fn rollback(call: &Call) -> Result<(), Failure> {
     if plan.writes() == 0 {
         match (skipped, tally.left_alone) {
             (0, 0) => eprintln!(
-                "Nothing to roll back: revision {} is restored already, or has the mistake too",
+                "Nothing to roll back: no selected key differs from revision {}",
                 plan.target_revision()
             ),
             _ => eprintln!("No key was changed"),
@@ -147,7 +147,10 @@ fn conclude(
     eprintln!("{}: {tally}", if applied.is_ok() { "Rolled back" } else { "Stopped" });
     match (file, tally.revision) {
         (Some(file), _) => eprintln!("To undo: {}", file_command(call, "--undo", file)?),
-        (None, Some(revision)) => eprintln!("To undo: {}", revision_command(call, revision)?),
+        (None, Some(revision)) => {
+            eprintln!("To undo: {}", revision_command(call, revision)?);
+            eprintln!("That command is valid until the next compaction or restore");
+        }
         (None, None) => {}
     }
     if let Err(failure) = applied {

@@ -74,12 +74,13 @@ impl Output {
                 StepAction::Delete => ("delete", None),
                 StepAction::SkipLeased => ("skip", Some("leased; see --include-leased")),
                 StepAction::SkipExpired => ("skip", Some("its lease has ended")),
-                _ => {
-                    tally.planned += 1;
-                    tally.left_alone += 1;
-                    ("skip", Some("changed by another client"))
-                }
+                _ => ("skip", Some("changed by another client")),
             };
+            // The user has asked for these keys, so the exit code must show that they are missing.
+            if !step.is_write() && step.action() != StepAction::SkipLeased {
+                tally.planned += 1;
+                tally.left_alone += 1;
+            }
             let count = counts.entry(action).or_default();
             *count += 1;
             if *count > self.listed_max { Ok(()) } else { self.row(action, &step, reason) }

@@ -182,7 +182,10 @@ fn open_backup(
         _ => RestorePoint::Revision(revision, last),
     };
     let chosen = call.wait(backup::select(&store, point))?.map_err(|error| {
-        Failure::new(Exit::Error, format!("{error}; see `etcdctl backup list`"))
+        Failure::new(
+            Exit::Error,
+            format!("{error}; `etcdctl backup list` shows the saved revisions"),
+        )
     })?;
     let revision = if revision == 0 { chosen.revision } else { revision };
 
@@ -216,14 +219,18 @@ pub(super) fn text_flag<'a>(call: &'a Call, flag: &str) -> Result<Option<&'a str
 pub(super) fn failure_of(error: RollbackError) -> Failure {
     match error {
         RollbackError::Read(error) => unread(error),
+        RollbackError::Request(error) if error.reason() == Reason::NoSpace => {
+            explained("save a snapshot before you compact to free space", no_answer(error))
+        }
         RollbackError::Request(error @ client::Error::Refused { code, .. })
             if !matches!(code, client::Code::Unavailable | client::Code::DeadlineExceeded) =>
         {
             no_answer(error)
         }
-        RollbackError::Request(error) => {
-            explained("the last request may have been applied", no_answer(error))
-        }
+        RollbackError::Request(error) => explained(
+            "`etcdctl history` shows whether the last request was applied",
+            no_answer(error),
+        ),
         RollbackError::NotAtomic(_) => {
             Failure::new(Exit::Error, format!("{error}; lower --max-txn-ops to use several"))
         }
