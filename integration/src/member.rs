@@ -122,6 +122,11 @@ impl Member {
         self.process().lines().iter().filter(|line| line.contains("\"applied snapshot\"")).count()
     }
 
+    /// How many snapshots the current process has saved. It trims its log after each.
+    pub fn snapshots_saved(&mut self) -> usize {
+        self.process().lines().iter().filter(|line| line.contains("\"saved snapshot")).count()
+    }
+
     /// The command that starts the member.
     pub fn command(&self) -> Command {
         let mut words = self.prefix.iter().map(OsString::from).collect::<Vec<_>>();

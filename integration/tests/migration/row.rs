@@ -159,6 +159,12 @@ impl Row {
             self.workload.let_a_lease_expire(&mut self.cluster);
             self.cluster.members[behind].kill();
             self.workload.hurry(self.far_behind);
+            // etcdd trims at most once a second, and a member can restart faster than that.
+            let saved = self.cluster.members[leader].snapshots_saved();
+            harness::until("the leader's next snapshot", || {
+                self.workload.hurry(WRITERS);
+                self.cluster.members[leader].snapshots_saved() > saved
+            });
             self.cluster.members[behind].start();
             self.workload.check(&mut self.cluster);
             let has_applied = self.cluster.members[behind].snapshots_applied() > 0;
