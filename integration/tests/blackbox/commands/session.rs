@@ -101,6 +101,12 @@ impl<'a> Session<'a> {
             "ok" | "fails" => return self.attempt(step, &arguments).expect(step.command),
             "retry" => return eventually(PATIENCE, &command, || self.attempt(step, &arguments)),
             "await" => drop(eventually(PATIENCE, &command, || self.attempt(step, &arguments))),
+            "storage-version" => {
+                let newest = self.cluster.etcdctl("3.7").to(&self.ctl.endpoints);
+                harness::until("the storage version", || {
+                    newest.json(&["endpoint", "status"])[0]["Status"]["storageVersion"] == command
+                });
+            }
             "timed" => return self.timed(&arguments),
             "spawn" => self.background.push(self.ctl.spawn(&arguments)),
             "read" => {
