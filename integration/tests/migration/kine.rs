@@ -25,6 +25,7 @@ fn keys_and_leases_move_from_kine_and_the_revision_does_not_fall() {
     let revision = kine.json(&["get", "other"])["header"]["revision"].as_i64().expect("a number");
 
     kine.run(&["export", "-o", &path("keys")]);
+    assert_eq!(kine.run(&["export", &format!("--rev={revision}")]), kine.run(&["export"]));
     interim.own_etcdctl().run(&["import", &path("keys")]);
     interim.own_etcdctl().run(&["snapshot", "save", &path("snapshot")]);
     let mut restore = Command::new(Server::under_test().beside("etcdutl"));

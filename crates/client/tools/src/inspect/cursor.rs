@@ -26,8 +26,6 @@ pub struct View {
     revision: i64,
     /// Whether the caller has asked for the current revision.
     pub(super) is_current: bool,
-    /// Whether the server finds no keys in a range without an end, as kine does.
-    needs_end: bool,
     pub(super) scope: KeyScope,
     pub(super) cluster_id: u64,
 }
@@ -63,15 +61,13 @@ pub(super) struct Cursor<'a> {
     prefix: Bytes,
     page_keys: usize,
     uses_streams: bool,
+    /// Whether a range without an end has found no keys. At a revision, kine never finds any.
+    needs_end: bool,
 }
 
 /// The keys with a prefix, from `start` on.
 pub(super) fn rest(prefix: &[u8], start: &Bytes) -> Keys {
     if start.is_empty() { Keys::all() } else { Keys::range(start.clone(), prefix_end(prefix)) }
-}
-
-fn first(keys: Keys) -> Get {
-    Get::new(keys).keys_only().limit(1)
 }
 
 /// The keys from `start` on that are text. kine stores no others.
@@ -113,8 +109,7 @@ impl View {
         revision: i64,
     ) -> Result<Self, ReadError> {
         let is_current = revision == 0;
-        let mut view =
-            Self { client, name, revision, is_current, needs_end: false, scope, cluster_id: 0 };
+        let mut view = Self { client, name, revision, is_current, scope, cluster_id: 0 };
         // Counting a whole prefix at an old revision can take seconds.
         let first_key = if prefix.is_empty() { Bytes::from_static(&[0]) } else { prefix.clone() };
         let keys = if is_current { scope.keys(prefix, prefix) } else { Keys::one(first_key) };
@@ -123,19 +118,12 @@ impl View {
         if revision == 0 {
             view.revision = header.unwrap_or_default().revision;
         }
-        if prefix.is_empty() && view.at(0).seems_empty().await? && view.seems_empty().await? {
-            view.needs_end = !view.get(first(up_to_text_end(prefix))).await?.kvs.is_empty();
-        }
         Ok(view)
     }
 
     /// The revision of all reads.
     pub fn revision(&self) -> i64 {
         self.revision
-    }
-
-    async fn seems_empty(&self) -> Result<bool, ReadError> {
-        Ok(self.get(first(Keys::all())).await?.kvs.is_empty())
     }
 
     /// The same source at another revision.
@@ -165,6 +153,7 @@ impl View {
             prefix,
             page_keys: 1,
             uses_streams: false,
+            needs_end: false,
         }
     }
 
@@ -194,9 +183,8 @@ impl View {
 
 impl Cursor<'_> {
     pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, ReadError> {
-        if let Some(start) = self.start.take_if(|_| self.page.is_empty()) {
-            let is_open = self.prefix.is_empty() && self.view.needs_end;
-            let keys = if is_open {
+        while let Some(start) = self.start.take_if(|_| self.page.is_empty()) {
+            let keys = if self.needs_end {
                 up_to_text_end(&start)
             } else {
                 self.view.scope.keys(&self.prefix, &start)
@@ -208,6 +196,11 @@ impl Cursor<'_> {
                 Some(page) => page,
                 None => self.view.get(Get::new(keys).limit(self.page_keys as i64)).await?,
             };
+            let is_open = self.prefix.is_empty() && !self.needs_end;
+            if kvs.is_empty() && is_open && start < char::MAX.to_string() {
+                (self.start, self.needs_end) = (Some(start), true);
+                continue;
+            }
             let last = kvs.last().filter(|_| more);
             self.start = last.map(|last| [&last.key[..], b"\0"].concat().into());
             let fitting = PAGE_BYTES * kvs.len() / kvs.iter().map(size).sum::<usize>().max(1);
