@@ -31,7 +31,7 @@ impl<const N: usize> Report<N> {
     /// A key as the formats `simple` and `table` show it.
     pub(super) fn key(&self, key: &[u8]) -> String {
         match self.printer.hex {
-            true => key.iter().map(|byte| format!("\\x{byte:02x}")).collect(),
+            true => go::escape_all(key),
             false => escape(key),
         }
     }

@@ -1,6 +1,6 @@
 //! The format `fields`: one line per field of a message, with the field's name.
 
-use std::fmt::Display;
+use std::fmt::{Display, Write};
 
 use go::{format_duration, hex16, quote};
 use proto::authpb::Permission;
@@ -90,11 +90,11 @@ struct Fields {
 }
 
 impl Fields {
-    fn field(&mut self, name: &str, value: impl Display) {
-        self.out.push_str(&format!("\"{name}\" : {value}\n"));
+    fn field(&mut self, name: impl Display, value: impl Display) {
+        writeln!(self.out, "\"{name}\" : {value}").expect("a string accepts any text");
     }
 
-    fn bytes(&mut self, name: &str, value: &[u8]) {
+    fn bytes(&mut self, name: impl Display, value: &[u8]) {
         self.field(name, quote(value));
     }
 
@@ -105,7 +105,7 @@ impl Fields {
         }
     }
 
-    fn lease(&mut self, name: &str, value: i64) {
+    fn lease(&mut self, name: impl Display, value: i64) {
         match self.hex {
             true => self.field(name, hex16(value)),
             false => self.field(name, value),
@@ -128,12 +128,12 @@ impl Fields {
     }
 
     fn pair(&mut self, prefix: &str, kv: &KeyValue) {
-        self.bytes(&format!("{prefix}Key"), &kv.key);
-        self.field(&format!("{prefix}CreateRevision"), kv.create_revision);
-        self.field(&format!("{prefix}ModRevision"), kv.mod_revision);
-        self.field(&format!("{prefix}Version"), kv.version);
-        self.bytes(&format!("{prefix}Value"), &kv.value);
-        self.lease(&format!("{prefix}Lease"), kv.lease);
+        self.bytes(format_args!("{prefix}Key"), &kv.key);
+        self.field(format_args!("{prefix}CreateRevision"), kv.create_revision);
+        self.field(format_args!("{prefix}ModRevision"), kv.mod_revision);
+        self.field(format_args!("{prefix}Version"), kv.version);
+        self.bytes(format_args!("{prefix}Value"), &kv.value);
+        self.lease(format_args!("{prefix}Lease"), kv.lease);
     }
 
     fn get(&mut self, response: &RangeResponse) {

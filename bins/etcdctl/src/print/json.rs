@@ -95,7 +95,7 @@ impl Object {
         if self.0.len() > 1 {
             self.0.push(',');
         }
-        self.0.push_str(&format!("\"{name}\":{}", value.as_ref()));
+        self.0.extend(["\"", name, "\":", value.as_ref()]);
         self
     }
 

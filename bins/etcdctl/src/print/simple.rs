@@ -103,8 +103,7 @@ impl Lines {
     /// Adds a line of bytes: unchanged, or each as `\x` and two hexadecimal digits.
     fn bytes(&mut self, bytes: &[u8]) {
         if self.hex {
-            let digits: String = bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
-            self.raw(digits.as_bytes());
+            self.line(&go::escape_all(bytes));
         } else {
             self.raw(bytes);
         }

@@ -3,17 +3,33 @@
 /// Writes a string in double quotes. Characters that are not printable become escapes.
 #[must_use]
 pub fn quote(bytes: &[u8]) -> String {
-    let mut quoted = String::from('"');
+    let mut quoted = String::with_capacity(bytes.len() + 2);
+    quoted.push('"');
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
             push(&mut quoted, character);
         }
         for byte in chunk.invalid() {
-            quoted.push_str(&format!("\\x{byte:02x}"));
+            push_byte(&mut quoted, *byte);
         }
     }
     quoted.push('"');
     quoted
+}
+
+/// Writes each byte as `\x` and two hexadecimal digits.
+#[must_use]
+pub fn escape_all(bytes: &[u8]) -> String {
+    let mut escaped = String::with_capacity(4 * bytes.len());
+    bytes.iter().for_each(|byte| push_byte(&mut escaped, *byte));
+    escaped
+}
+
+fn push_byte(text: &mut String, byte: u8) {
+    text.push_str("\\x");
+    for digit in [byte >> 4, byte & 15] {
+        text.push(char::from(b"0123456789abcdef"[usize::from(digit)]));
+    }
 }
 
 fn push(quoted: &mut String, character: char) {
@@ -26,25 +42,27 @@ fn push(quoted: &mut String, character: char) {
         '\r' => quoted.push_str("\\r"),
         '\t' => quoted.push_str("\\t"),
         '\x0b' => quoted.push_str("\\v"),
+        ' '..='~' => quoted.push(character),
+        '\0'..='\x7f' => push_byte(quoted, character as u8),
         character if prints(character) => quoted.push(character),
         character => {
             let code = u32::from(character);
             quoted.push_str(&match code {
-                0..0x20 | 0x7f => format!("\\x{code:02x}"),
-                0x20..0x1_0000 => format!("\\u{code:04x}"),
+                ..0x1_0000 => format!("\\u{code:04x}"),
                 _ => format!("\\U{code:08x}"),
             });
         }
     }
 }
 
-/// Whether a character is printable in Go: letters, marks, numbers, punctuation, symbols and the
-/// ASCII space.
+/// Whether a non-ASCII character is printable in Go: a letter, mark, number, punctuation or symbol.
 ///
 /// Rust's `escape_debug` escapes all other characters. It also escapes a combining mark at the
 /// beginning of a string, so this function puts a letter before the character.
 fn prints(character: char) -> bool {
-    character == '\'' || String::from_iter(['x', character]).escape_debug().count() == 2
+    let mut text = [b'x'; 5];
+    let length = 1 + character.encode_utf8(&mut text[1..]).len();
+    str::from_utf8(&text[..length]).is_ok_and(|text| text.escape_debug().count() == 2)
 }
 
 /// Writes a list of quoted strings, as `%q` writes a slice.
