@@ -13,6 +13,7 @@ use units::Revision;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::database::Database;
+use super::parallel::in_parallel;
 use super::{DB, snap_folder};
 use crate::Error;
 
@@ -49,6 +50,11 @@ pub struct HashKv {
 /// The file cannot be read, is damaged, or is not a database of etcd.
 pub fn status(path: &Path) -> Result<Status, Error> {
     let database = Database::of_any_version(path)?;
+    let (checked, status) = in_parallel("sha256", || check_digest(path), || describe(&database))?;
+    status.and_then(|status| checked.map(|_| status))
+}
+
+fn describe(database: &Database) -> Result<Status, Error> {
     let (reader, file) = (&database.reader, database.file());
     reader.check()?;
     let mut census = Census::new(file.compactions()?);
@@ -65,7 +71,7 @@ pub fn status(path: &Path) -> Result<Status, Error> {
             }
         }
     }
-    check_digest(path)?;
+
     let version = database.version(META, STORAGE_VERSION)?;
     Ok(Status { hash, revision, keys: census.living(), bytes: reader.size(), version })
 }
