@@ -18,6 +18,10 @@ use crate::quorum;
 use crate::reads::PendingRead;
 use crate::replication::LogReads;
 
+/// Entries that nothing waits for stay in memory up to this size, so that a new leader can send the
+/// latest ones without reading its log.
+const SPARE_CACHED_BYTES: usize = 1 << 20;
+
 /// A member of a cluster. See the [crate]'s documentation and [`Consensus`].
 ///
 /// # Invariants
@@ -182,9 +186,21 @@ impl Raft {
                 self.outbox.push(effect);
             }
         }
-        // Entries leave the memory only after they are committed and durable.
-        let kept_elsewhere = self.state.commit.min(self.writes.persisted());
-        self.log.evict(kept_elsewhere, self.config.limits.cached_bytes_max);
+        let bytes_max = self.config.limits.cached_bytes_max;
+        if self.log.cached_bytes() > bytes_max.min(SPARE_CACHED_BYTES) {
+            // Entries leave the memory only after they are committed and durable.
+            let kept_elsewhere = self.state.commit.min(self.writes.persisted());
+            self.log.evict(kept_elsewhere, bytes_max);
+            // An eighth more is freed, so that most calls have nothing to do.
+            self.log.evict(kept_elsewhere.min(self.delivered()), SPARE_CACHED_BYTES / 8 * 7);
+        }
+    }
+
+    /// The last entry that the state machine has received, and on a leader also every peer.
+    fn delivered(&self) -> Index {
+        let handed = self.applying.handed();
+        let RoleState::Leader(leading) = &self.role else { return handed };
+        leading.peers.values().fold(handed, |lowest, peer| lowest.min(peer.matched))
     }
 
     /// The index up to which the state machine may apply: committed and durable on this member.

@@ -22,6 +22,9 @@ use crate::{
     Span, StoredEvents, StreamId, WatchId,
 };
 
+/// Without watchers, the ring only serves a first one that starts just after its client's read.
+const UNWATCHED_RING_BYTES: usize = 1 << 20;
+
 /// Watchers and streams that one step passes over, or adds to the queue for the engine. Each takes
 /// some lookups, so the step stays well below a millisecond.
 const STEP_VISITS_MAX: usize = 1_024;
@@ -344,6 +347,9 @@ impl Hub {
         assert!(changes.revision > self.revision, "changes must be in order");
         self.revision = changes.revision;
         self.ring.push(changes.clone());
+        if self.watchers.is_empty() {
+            return self.ring.shrink_to(UNWATCHED_RING_BYTES);
+        }
         let mut concerned: Vec<WatcherKey> = Vec::new();
         for event in &changes.events {
             self.matching.visit(&event.key, &mut |watcher| concerned.push(watcher));

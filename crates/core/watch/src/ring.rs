@@ -27,7 +27,12 @@ impl Ring {
         self.changes.push_back(changes);
         // This may remove even the new change. Watchers that are behind then read it from the
         // engine.
-        while self.bytes > self.bytes_max {
+        self.shrink_to(self.bytes_max);
+    }
+
+    /// Drops the oldest changes until the others fit into this many bytes.
+    pub(crate) fn shrink_to(&mut self, bytes_max: usize) {
+        while self.bytes > bytes_max {
             let Some(oldest) = self.changes.pop_front() else { break };
             self.bytes -= cost(&oldest);
         }
