@@ -81,6 +81,11 @@ impl<M: StateMachine> Applier<M> {
         &self.machine
     }
 
+    /// The state machine, for a change that the node need not learn about.
+    pub fn machine_mut(&mut self) -> &mut M {
+        &mut self.machine
+    }
+
     /// Does the work, and applies adjacent entries together. Returns reports for the node.
     pub(crate) fn run<E: Environment<Machine = M>>(
         &mut self,

@@ -120,6 +120,13 @@ impl<S> EtcdMachine<S> {
     pub fn is_behind(&self) -> bool {
         self.is_behind
     }
+
+    /// Renews a lease without any I/O, and returns its TTL in seconds. After `None`, the caller
+    /// must send [`Request::KeepAlive`], which can wait and tells the reasons apart.
+    pub fn try_renew(&mut self, now: Time, id: LeaseId) -> Option<i64> {
+        let Renewal::Renewed { ttl_s } = self.machine.keep_alive(now, id) else { return None };
+        Some(ttl_s)
+    }
 }
 
 impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {

@@ -114,6 +114,19 @@ impl StreamEnd {
         Self { stopping: stopping.clone(), out_of_service: out_of_service.clone(), leader_lost }
     }
 
+    /// Fails if [`wait`](Self::wait) would return at once.
+    pub(crate) fn check(&self) -> Result<(), Status> {
+        if *self.stopping.borrow() {
+            Err(error::stopped())
+        } else if *self.out_of_service.borrow() {
+            Err(error::out_of_service())
+        } else if self.leader_lost.as_ref().is_some_and(|it| it.has_changed().unwrap_or(false)) {
+            Err(error::no_leader())
+        } else {
+            Ok(())
+        }
+    }
+
     /// Waits until the stream must end, and returns the reason.
     pub(crate) async fn wait(&mut self) -> Status {
         let Self { stopping, out_of_service, leader_lost } = self;

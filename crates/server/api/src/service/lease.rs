@@ -89,16 +89,17 @@ impl Lease {
         let asked = stream::try_unfold(asked, |mut asked| async move {
             Ok(asked.next().await?.map(|id| (id, asked)))
         });
-        let (service, caller) = (self.clone(), caller.clone());
+        let call = Arc::new((self.clone(), caller.clone()));
         let answers = asked
             .map_ok(move |id| {
-                let (service, caller) = (service.clone(), caller.clone());
+                let call = Arc::clone(&call);
                 async move {
-                    let renewed = service.kept_alive(&caller, id).await;
+                    let (service, caller) = &*call;
+                    let renewed = service.kept_alive(caller, id).await;
                     let (path, request) =
                         (Method::LeaseLeaseKeepAlive.path(), LeaseKeepAliveRequest { id: id.0 });
                     if renewed.is_err()
-                        && let Some(mut record) = service.shared.audit(path, &caller, &request)
+                        && let Some(mut record) = service.shared.audit(path, caller, &request)
                     {
                         record.finish(&renewed);
                     }
@@ -207,7 +208,10 @@ struct KeepAlives {
 impl KeepAlives {
     /// The lease of the next request; `None` when the client sends no more.
     async fn next(&mut self) -> Result<Option<LeaseId>, Status> {
+        // Waiting for the end costs more than a renewal, so a busy stream only checks for it.
+        self.end.check()?;
         let request = tokio::select! {
+            biased;
             request = self.requests.try_next() => request,
             status = self.end.wait() => return Err(status),
         };
@@ -249,7 +253,7 @@ impl Lease {
         let user = identity.user().into();
         let check =
             move |state: &Published| permit::lease(state, identity.caller(), Access::Write, id);
-        self.renewable.add(id, user, self.shared.read(check).await?);
+        self.renewable.add(id, user, Box::pin(self.shared.read(check)).await?);
         Ok(())
     }
 }

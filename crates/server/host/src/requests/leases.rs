@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use machine_etcd::{Answer as Reading, Request};
+use pipeline::Queue;
 use state::read::lease_keys;
 use state::{Renewal, TimeToLive};
 use tokio::time::timeout;
@@ -17,6 +18,7 @@ use crate::error::{Error, TimeoutCause};
 use crate::latest::{Latest, LeaderStatus};
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
+use crate::shutdown::catch_panic;
 
 /// How long the leader waits until it has applied what is committed, before it answers a question
 /// about a lease. etcd's value.
@@ -45,12 +47,16 @@ impl Leases {
     /// Renews a lease, if necessary through the leader. Returns its TTL in seconds, or `None` if
     /// there is no such lease.
     pub(crate) async fn keep_alive(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        self.despite_elections(|| async move {
+        if let Some(ttl_s) = self.renew_inline(id) {
+            return Ok(Some(ttl_s));
+        }
+        // Boxed, so that the usual renewal has a small future.
+        Box::pin(self.despite_elections(|| async move {
             if self.latest.leads() {
                 return self.keep_alive_here(id).await;
             }
             self.peers.ask_the_leader(Question::KeepAlive(id.0), None).await.and_then(renewed)
-        })
+        }))
         .await
     }
 
@@ -122,7 +128,30 @@ impl Leases {
     /// machine answers after the lease is revoked. If the lease has a checkpoint, it answers after
     /// the checkpoint is removed.
     pub(crate) async fn keep_alive_here(&self, id: LeaseId) -> Result<Option<i64>, Error> {
-        self.as_leader(self.renew(id)).await
+        match self.renew_inline(id) {
+            Some(ttl_s) => Ok(Some(ttl_s)),
+            None => self.as_leader(self.renew(id)).await,
+        }
+    }
+
+    /// Renews a lease on this thread if the state machine is idle, which costs far less than waking
+    /// its thread. Returns `None` if [`as_leader`](Self::as_leader) or [`renew`](Self::renew) would
+    /// wait or fail.
+    fn renew_inline(&self, id: LeaseId) -> Option<i64> {
+        let began = self.latest.leading();
+        let leads = began.ready && began.leadership.leader == Some(self.latest.identity.node);
+        if !leads || self.config.renewals_wait {
+            return None;
+        }
+        let Requests { effects, queues, shutdown, .. } = &*self.requests;
+        let mut applier = queues.applier.take_idle()?;
+        let renewed = catch_panic(|| Ok(applier.machine_mut().try_renew(effects.clock.now(), id)));
+        let ttl_s = renewed.map_err(|reason| shutdown.stop(reason)).ok()?;
+        queues.applier.put_back(applier);
+        // This follows the renewal, because the process can be stopped at any moment.
+        let still_leads = effects.stalls.unconfirmed(effects.clock.now()).is_none()
+            && self.latest.leading().leadership == began.leadership;
+        ttl_s.filter(|_| still_leads).inspect(|_| self.metrics.leases.renewed.add(1))
     }
 
     /// The remaining time of a lease, on the leader.
