@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Member, Server, succeed};
+use integration::{Cluster, Member, Release, Server, succeed};
 
 use crate::migration::put;
 use crate::stale_logs::{copy, log_of};
@@ -99,4 +99,47 @@ fn the_log_of_another_cluster_is_not_applied() {
         assert!(String::from_utf8_lossy(&output.stderr).contains("another cluster"), "{output:?}");
         assert!(!own.path().join("mixed.db").exists());
     }
+}
+
+/// A killed single member whose engine has the key `recent` only in its redo file.
+fn killed_with_redo_file(founder: &Server) -> Cluster {
+    let mut cluster = Cluster::start_of(founder, 1, &[]);
+    let member = &mut cluster.members[0];
+    member.restart_as(Server::under_test());
+    let redo = member.data_dir.join("member/lsm/tree-1/redo");
+    harness::until("the first incremental sync", || {
+        put(member, "early");
+        redo.exists()
+    });
+    put(member, "recent");
+    harness::until("the next one", || {
+        fs::read(&redo).expect("it exists").windows(6).any(|found| found == b"recent")
+    });
+    member.kill();
+    cluster
+}
+
+#[test]
+fn a_single_member_that_loses_its_log_keeps_its_incremental_syncs() {
+    let cluster = killed_with_redo_file(Server::under_test());
+    let (member, file) = (&cluster.members[0], cluster.path().join("salvaged.db"));
+    fs::remove_dir_all(log_of(member)).expect("it exists");
+    let mut salvage = Command::new(Server::under_test().beside("etcdutl"));
+    succeed(salvage.args(["snapshot", "salvage", "--data-dir"]).args([&member.data_dir, &file]));
+    let mut get = Command::new(Server::under_test().beside("etcdctl"));
+    assert!(succeed(get.args(["get", "recent", "--snapshot"]).arg(file)).contains("recent"));
+}
+
+#[test]
+fn release_0_1_3_ignores_the_redo_file_and_loses_nothing() {
+    let older = Server::of_release(Release::V0_1_3);
+    let mut cluster = killed_with_redo_file(&older);
+    let ctl = cluster.own_etcdctl();
+    cluster.members[0].replace_program(&older);
+    cluster.members[0].start();
+    assert_eq!(ctl.run(&["del", "recent"]), "1\n");
+    let hash = ctl.run(&["endpoint", "hashkv"]);
+    cluster.members[0].restart_as(Server::under_test());
+    assert_eq!(ctl.run(&["get", "recent"]), "");
+    assert_eq!(ctl.run(&["endpoint", "hashkv"]), hash);
 }

@@ -102,6 +102,7 @@ impl Batch {
         self.bytes
     }
 
+    #[inline]
     fn push(&mut self, table: Table, operation: Operation) {
         self.bytes += match &operation {
             Operation::Delete { key } => key.len(),

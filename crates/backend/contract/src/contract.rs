@@ -37,6 +37,17 @@ pub trait Backend: Send + Sync {
     /// [`Fault::Full`] is the exception: the caller may sync again once the disk has room.
     fn sync(&self) -> Result<(), Fault>;
 
+    /// Like [`sync`](Self::sync), but cheaper for a few small batches. The engine may store them in
+    /// a form that older releases ignore, and may drop them if that form is damaged. So the caller
+    /// must keep its own copy until the next `sync`.
+    ///
+    /// # Errors
+    ///
+    /// As [`sync`](Self::sync).
+    fn sync_incrementally(&self) -> Result<(), Fault> {
+        self.sync()
+    }
+
     /// Replaces the content of all tables with the given records, atomically and durably. A crash
     /// at any point leaves either the old or the new content. Earlier views keep the old content.
     ///
@@ -125,6 +136,22 @@ pub trait View: Send + Sync {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault>;
+
+    /// Like [`scan`](Self::scan), for records that are not worth caching, as in a hash.
+    ///
+    /// # Errors
+    ///
+    /// As [`scan`](Self::scan).
+    fn scan_once(
+        &self,
+        table: Table,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        projection: Projection,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
+    ) -> Result<(), Fault> {
+        self.scan(table, bounds, direction, projection, visit)
+    }
 }
 
 /// The lower and the upper bound of a scan. If the lower one is above the upper one, the scan finds

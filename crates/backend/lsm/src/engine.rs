@@ -237,6 +237,16 @@ impl Backend for LsmBackend {
         self.shared.flush()
     }
 
+    fn sync_incrementally(&self) -> Result<(), Fault> {
+        self.shared.check()?;
+        match self.shared.tree().append_to_redo() {
+            Ok(true) => Ok(()),
+            // A flush that lacks disk space is retried in the background.
+            Ok(false) | Err(Fault::Full { .. }) => self.shared.flush(),
+            Err(fault) => Err(self.shared.break_with(fault)),
+        }
+    }
+
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         self.shared.check()?;
         let mut home = self.shared.home.lock();

@@ -59,7 +59,9 @@ impl Index {
                 (leaf.excerpts[at], leaf.numbers[at]) = (excerpt(key, leaf.common), number(None));
                 leaf.len += 1;
                 if leaf.len == LEAF_KEYS {
-                    self.split(place, key_of);
+                    // A table that grows at its end would leave each lower half unfilled.
+                    let is_last = at + 1 == LEAF_KEYS && place + 1 == self.leaves.len();
+                    self.split(place, if is_last { at } else { LEAF_KEYS / 2 }, key_of);
                 }
             }
         }
@@ -97,21 +99,21 @@ impl Index {
     fn leaf_of(&self, key: &[u8]) -> usize {
         let is_passed = |(bound, _): &(Range<usize>, _)| self.bounds[bound.clone()] <= *key;
         // Many tables grow at their end.
-        if self.leaves.last().is_none_or(is_passed) {
+        if self.leaves.len() < 2 || self.leaves.last().is_some_and(is_passed) {
             return self.leaves.len().saturating_sub(1);
         }
         self.leaves.partition_point(is_passed) - 1
     }
 
-    /// Moves the upper half of a full leaf to a new one.
-    fn split<'a>(&mut self, place: usize, key_of: impl Fn(u32) -> &'a [u8]) {
-        const HALF: usize = LEAF_KEYS / 2;
+    /// Moves the keys of a full leaf from position `cut` on to a new one.
+    fn split<'a>(&mut self, place: usize, cut: usize, key_of: impl Fn(u32) -> &'a [u8]) {
         let lower = &mut self.leaves[place].1;
-        lower.len = HALF;
+        lower.len = cut;
         let mut upper = lower.clone();
-        upper.excerpts.copy_within(HALF.., 0);
-        upper.numbers.copy_within(HALF.., 0);
-        let (below, first) = (key_of(lower.numbers[HALF - 1]), key_of(upper.numbers[0]));
+        upper.len = LEAF_KEYS - cut;
+        upper.excerpts.copy_within(cut.., 0);
+        upper.numbers.copy_within(cut.., 0);
+        let (below, first) = (key_of(lower.numbers[cut - 1]), key_of(upper.numbers[0]));
         let start = self.bounds.len();
         self.bounds.extend_from_slice(&first[..=common_bytes(below, first)]);
         self.leaves.insert(place + 1, (start..self.bounds.len(), upper));
@@ -129,7 +131,10 @@ impl Leaf {
     fn search<'a>(&self, key: &[u8], key_of: impl Fn(u32) -> &'a [u8]) -> Result<usize, usize> {
         let (wanted, excerpts) = (excerpt(key, self.common), &self.excerpts[..self.len]);
         // Many tables grow at their end.
-        if excerpts.last().is_some_and(|last| *last < wanted) {
+        let is_below = |last: &u64| {
+            *last < wanted || *last == wanted && key_of(self.numbers[self.len - 1]) < key
+        };
+        if excerpts.last().is_some_and(is_below) {
             return Err(self.len);
         }
         // Unlike a binary search, counting lets the processor load all lines at once.

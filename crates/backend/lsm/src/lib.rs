@@ -30,10 +30,13 @@
 //!
 //! # Durability
 //!
-//! The engine has no journal. The latest batches are only in memory until a memtable is flushed or
+//! Writes go to no journal. The latest batches are only in memory until a memtable is flushed or
 //! `sync` is called, and they are lost when the process ends. The remaining data is a prefix of the
 //! batches, and the raft log contains the rest. Everything that a successful `sync` covered
 //! survives a power failure.
+//!
+//! A flush writes several files, however little has changed. `sync_incrementally` appends the new
+//! changes of a small memtable to one file instead (`redo.rs`).
 //!
 //! # Invariants
 //!
@@ -96,6 +99,7 @@ mod merging;
 mod output;
 mod pace;
 mod plan;
+mod redo;
 mod runs;
 mod scan;
 mod tree;

@@ -7,6 +7,8 @@
 //! ```
 //!
 //! Numbers are little-endian. Run 0 is stored as the last level, and all others as level 0.
+//! The section "flush_id" has a u64 that ties the redo file to these files. Releases up to 0.1.3
+//! drop it when they write a list.
 
 use std::fs;
 use std::io::{self, Cursor, Write};
@@ -16,7 +18,7 @@ use backend::Fault;
 use bytes::{Buf, BufMut, TryGetError};
 use home::sync_directory;
 use lsm_tree::{Checksum, SeqNo, TableId};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::fault::{self, corrupt};
 use crate::file::File;
@@ -51,6 +53,8 @@ pub(crate) struct Manifest {
     tree: PathBuf,
     /// The number that `current` names; `None` before the first list.
     number: Option<u64>,
+    /// Identifies the content of the files. A flush changes it, and a merge does not.
+    pub(crate) flush_id: Option<u64>,
     vacated: Vacated,
 }
 
@@ -60,6 +64,7 @@ impl Manifest {
         Self {
             tree: tree.to_path_buf(),
             number: None,
+            flush_id: None,
             vacated: Vacated::new(tree.join("empty-list")),
         }
     }
@@ -80,7 +85,8 @@ impl Manifest {
             return Err(corrupt(&this.list(number), "its checksum is wrong"));
         }
         let unknown = || corrupt(&this.list(number), "its format is unknown");
-        let files = decode(&list).ok_or_else(unknown)?;
+        let files;
+        (files, this.flush_id) = decode(&list).ok_or_else(unknown)?;
         // The last process may have ended before this list was durable. It must be, before the
         // files of an older one are removed.
         sync_directory(tree)?;
@@ -91,8 +97,20 @@ impl Manifest {
     /// Replaces the list atomically and durably, and keeps its files. After [`Fault::Full`], the
     /// old list is valid. After any other fault, it is unknown which of them is.
     pub(crate) fn write(&mut self, runs: &[Vec<File>]) -> Result<(), Fault> {
+        self.write_with(runs, self.flush_id)
+    }
+
+    /// Like [`write`](Self::write), for files with new content.
+    pub(crate) fn write_flushed(&mut self, runs: &[Vec<File>]) -> Result<(), Fault> {
+        // The number alone would repeat if an older copy of the directory were restored over it.
+        let sums = runs.iter().flatten().flat_map(|file| file.checksum().into_u128().to_le_bytes());
+        let id = xxh3_64_with_seed(&Vec::from_iter(sums), self.number.unwrap_or_default());
+        self.write_with(runs, Some(id))
+    }
+
+    fn write_with(&mut self, runs: &[Vec<File>], flush_id: Option<u64>) -> Result<(), Fault> {
         let number = self.number.map_or(0, |number| number + 1);
-        let list = encode(runs).expect("writing to memory succeeds");
+        let list = encode(runs, flush_id).expect("writing to memory succeeds");
         let pointer = [&number.to_le_bytes()[..], &xxh3_128(&list).to_le_bytes(), &[XXH3]].concat();
         let (next, current) = (self.tree.join(NEXT), self.tree.join("current"));
         for (path, bytes) in [(&self.list(number), &list), (&next, &pointer)] {
@@ -111,6 +129,7 @@ impl Manifest {
         let _ = fs::File::create(&next);
         runs.iter().flatten().for_each(File::keep);
         let former = self.number.replace(number);
+        self.flush_id = flush_id;
         renamed.and_then(|()| sync_directory(&self.tree)).map_err(home::Fault::into_permanent)?;
         if let Some(former) = former {
             self.vacated.vacate(&self.list(former));
@@ -142,7 +161,7 @@ impl Drop for Manifest {
     }
 }
 
-fn encode(runs: &[Vec<File>]) -> Result<Vec<u8>, sfa::Error> {
+fn encode(runs: &[Vec<File>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::Error> {
     let mut levels: [&[Vec<File>]; LEVELS as usize] = Default::default();
     (levels[LEVELS as usize - 1], levels[0]) = runs.split_at(runs.len().min(1));
     let mut tables = vec![LEVELS];
@@ -163,17 +182,23 @@ fn encode(runs: &[Vec<File>]) -> Result<Vec<u8>, sfa::Error> {
         archive.start(name)?;
         archive.write_all(bytes)?;
     }
+    if let Some(id) = flush_id {
+        archive.start("flush_id")?;
+        archive.write_all(&id.to_le_bytes())?;
+    }
     Ok(archive.into_inner()?.into_inner())
 }
 
-fn decode(list: &[u8]) -> Option<Vec<Listed>> {
+/// Returns the files, and the ID of the last flush.
+fn decode(list: &[u8]) -> Option<(Vec<Listed>, Option<u64>)> {
     let archive = sfa::Reader::from_reader(&mut Cursor::new(list)).ok()?;
     let section = |name: &str| {
         let entry = archive.toc().section(name.as_bytes())?;
         list.get(usize::try_from(entry.pos()).ok()?..)?.get(..usize::try_from(entry.len()).ok()?)
     };
     let is_known = FORMAT.into_iter().all(|(name, bytes)| section(name) == Some(bytes));
-    decode_files(section("tables").filter(|_| is_known)?).ok()
+    let flush_id = section("flush_id").and_then(|mut id| id.try_get_u64_le().ok());
+    Some((decode_files(section("tables").filter(|_| is_known)?).ok()?, flush_id))
 }
 
 fn decode_files(mut bytes: &[u8]) -> Result<Vec<Listed>, TryGetError> {

@@ -198,6 +198,11 @@ impl Memtable {
         })
     }
 
+    /// The versions from this number on, in the order of their insertion. No insertion may run.
+    pub(crate) fn since(&self, first: usize) -> Vec<Record<'_>> {
+        (first..self.versions.count()).map(|at| self.record(&self.versions[at])).collect()
+    }
+
     /// The memory that the memtable takes, in bytes; 0 if it is empty.
     pub(crate) fn size(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)

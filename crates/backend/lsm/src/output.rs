@@ -42,6 +42,8 @@ pub(crate) struct Output<'a> {
     done: Vec<File>,
     /// Whether there is time to sync in small pieces.
     pub(crate) has_time: bool,
+    /// The bytes after which a file is synced otherwise.
+    pub(crate) unsynced_bytes_max: u64,
     /// Whether the disk serves no requests, so that only the end of a file needs a sync.
     pub(crate) is_alone: bool,
 }
@@ -70,6 +72,7 @@ impl<'a> Output<'a> {
             open: None,
             done,
             has_time: false,
+            unsynced_bytes_max: UNSYNCED_BYTES_MAX,
             is_alone: false,
         }
     }
@@ -128,7 +131,7 @@ impl<'a> Output<'a> {
         self.waiting.drain(..).try_for_each(|record| open.writer.write(record))?;
         let bytes = open.file.metadata()?.len();
         open.bytes = bytes;
-        let unsynced = if self.has_time { UNSYNCED_BYTES_MIN } else { UNSYNCED_BYTES_MAX };
+        let unsynced = if self.has_time { UNSYNCED_BYTES_MIN } else { self.unsynced_bytes_max };
         if bytes >= open.synced_bytes + unsynced {
             if self.is_alone {
                 begin_writeback(&open.file, open.synced_bytes);

@@ -69,6 +69,12 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
+    /// The same scan, which adds no further blocks to the cache.
+    pub(crate) fn without_caching(mut self) -> Self {
+        self.sources.iter_mut().for_each(Source::stop_caching);
+        self
+    }
+
     /// Calls the visitor with each record until it stops the scan.
     pub(crate) fn run(mut self, projection: Projection, visit: Visitor<'_>) -> Result<()> {
         self.elect();

@@ -15,17 +15,25 @@ use crate::fault::{self, catch_damage};
 use crate::file::{File, Folder};
 use crate::fill;
 use crate::manifest::Manifest;
-use crate::memtable::Memtable;
+use crate::memtable::{Change, Memtable};
 use crate::merging::Merging;
 use crate::output::Output;
 use crate::pace::{Job, Pace, Throttle};
 use crate::plan::{Plan, WasteLimit, affordable, choose};
+use crate::redo::{self, RedoFile};
 use crate::runs::{Extent, of_table, stack};
 use crate::value::copied;
 use crate::view::{LsmView, State};
 
 /// The number of merges in a defragmentation that are allowed for data written in the meantime.
 const MERGES_MIN: usize = 16;
+/// A larger memtable is flushed, because the fixed cost of a flush matters little then.
+const REDO_BYTES_MAX: u64 = 2 << 20;
+
+/// A flush that is in a hurry syncs at most this often within its files. With a sync per megabyte,
+/// a disk with slow syncs would never catch up with the writer.
+const FLUSH_SYNCS: u64 = 8;
+
 /// The sequence number of the records with which a tree is filled. Batches have higher ones.
 const FILLED: SeqNo = 0;
 
@@ -53,8 +61,8 @@ pub(crate) struct Tree {
     freeing: RwLock<()>,
     /// The newest view, if it still exists. Locked while a view is created.
     newest: Mutex<Weak<LsmView>>,
-    /// Locked during a flush.
-    flushing: Mutex<()>,
+    /// The redo file of the active memtable. Locked during a flush, too.
+    flushing: Mutex<Option<RedoFile>>,
     /// Locked during a merge. A flush only adds files, so those of the merge stay in their runs.
     merging: Mutex<Merging>,
     throttle: Throttle,
@@ -79,7 +87,10 @@ impl Tree {
     pub(crate) fn open(folder: Arc<Folder>, merging: Merging) -> Result<Self, Fault> {
         let (manifest, listed) = Manifest::open(folder.place.path())?;
         let runs = stack(folder.open(&listed)?);
-        Ok(Self::with_files(folder, manifest, runs, merging))
+        let redone = manifest.flush_id.map(|id| redo::read(folder.place.path(), id)).transpose()?;
+        let tree = Self::with_files(folder, manifest, runs, merging);
+        tree.insert(redone.unwrap_or_default());
+        Ok(tree)
     }
 
     /// Creates an empty tree in a new directory.
@@ -141,18 +152,48 @@ impl Tree {
     pub(crate) fn write(&self, batch: Batch) -> Result<(), Fault> {
         self.throttle.wrote(batch.bytes());
         let changes = changes::of(batch, &*self.view())?;
+        self.insert(changes);
+        Ok(())
+    }
+
+    fn insert(&self, changes: Vec<Change>) {
         let active = self.active.lock();
         assert!(self.state.lock().shows(&active), "the published state lacks the active memtable");
         let seqno = self.visible.load(Ordering::Acquire);
         active.insert(changes, seqno);
         self.visible.store(seqno + 1, Ordering::Release);
-        Ok(())
+    }
+
+    /// Makes the data in memory durable in the redo file. Returns `false` if it needs a flush.
+    pub(crate) fn append_to_redo(&self) -> Result<bool, Fault> {
+        let mut redo = self.flushing.lock();
+        let (flush_id, state) = (self.manifest.lock().flush_id, self.state());
+        let (Some(flush_id), [memtable]) = (flush_id, &state.memtables[..]) else {
+            return Ok(false);
+        };
+        let versions = {
+            let _between_batches = self.active.lock();
+            if memtable.size() > REDO_BYTES_MAX {
+                return Ok(false);
+            }
+            memtable.since(redo.as_ref().map_or(0, |file| file.versions))
+        };
+        if !versions.is_empty() {
+            // After a failure, the next call starts a new file.
+            let tree = self.folder.place.path();
+            *redo = Some(match redo.take() {
+                Some(file) => file.append(tree, &versions)?,
+                None => RedoFile::create(tree, flush_id, &versions)?,
+            });
+        }
+        Ok(true)
     }
 
     /// Writes all data in memory to files and syncs them. If the disk lacks space, the data stays
     /// in memory.
     pub(crate) fn flush(&self) -> Result<(), Fault> {
-        let _one = self.flushing.lock();
+        let mut redo = self.flushing.lock();
+        *redo = None;
         // An earlier attempt may have sealed a memtable without finding disk space for it.
         self.write_sealed()?;
         self.seal();
@@ -179,6 +220,7 @@ impl Tree {
         let ends = table_ends(&self.state().runs);
         let cuts: Vec<&[u8]> = ends.iter().map(Vec::as_slice).collect();
         let mut output = Output::new(&self.folder, self.file_bytes, &cuts);
+        output.unsynced_bytes_max = output.unsynced_bytes_max.max(sealed.size() / FLUSH_SYNCS);
         let mut pace = Pace::new(Job::Flush, self.throttle.clone());
         for record in sealed.newest() {
             pace.worked(record.key.user_key.len() + record.value.len());
@@ -194,7 +236,7 @@ impl Tree {
     fn add(&self, files: Vec<File>) -> Result<(), Fault> {
         let (mut manifest, state) = self.lock();
         let runs = stack(state.runs.iter().flatten().cloned().chain(files));
-        manifest.write(&runs)?;
+        manifest.write_flushed(&runs)?;
         self.publish(&manifest, state.memtables[..1].to_vec(), runs);
         self.measure();
         Ok(())

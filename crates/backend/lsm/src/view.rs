@@ -137,6 +137,20 @@ impl View for LsmView {
         let scan = state.scan(within, self.seqno);
         scan.and_then(|scan| scan.run(projection, visit)).map_err(|error| state.fault(&error))
     }
+
+    fn scan_once(
+        &self,
+        table: Table,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        projection: Projection,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
+    ) -> Result<(), Fault> {
+        let Some(within) = Within::of(table, bounds, direction) else { return Ok(()) };
+        let state = self.state();
+        let scan = state.scan(within, self.seqno).map(Scan::without_caching);
+        scan.and_then(|scan| scan.run(projection, visit)).map_err(|error| state.fault(&error))
+    }
 }
 
 /// Returns a value of the tree. A small value is copied, because sharing it would keep its whole

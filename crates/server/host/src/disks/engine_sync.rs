@@ -6,8 +6,8 @@
 //!
 //! A sync writes several files, however little has changed. A member with a durable log therefore
 //! puts it off while it has applied only a few writes of keys and leases. It raises the high-water
-//! mark instead, so that a start still notices a stale log. The only voter does not put it off,
-//! because its engine is the only second copy of its writes.
+//! mark instead, so that a start still notices a stale log. The only voter's engine is the only
+//! second copy of its writes, so it makes an incremental sync in each interval meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -74,6 +74,8 @@ impl EngineSync {
         let is_due = || self.is_due(self.latest.peek(|state| state.applied.index));
         let (step, mut waited) = (every.min(CHECK_EVERY), Duration::ZERO);
         let put_off = every.saturating_mul(PUT_OFF_MAX).min(SYNC_GAP_MAX).max(every);
+        // The applied index of the last incremental sync, and `waited` at that time.
+        let (mut copied, mut copied_at) = (Index(0), Duration::ZERO);
         // If the disk was full, only the time counts.
         while pause.wait(if has_room { gap } else { step })
             && (!has_room || pause.wait_until(step - gap, is_due))
@@ -82,6 +84,9 @@ impl EngineSync {
             let interval = if self.can_wait() { put_off } else { every };
             if !has_room || waited >= interval || is_due() || self.lacks_notable_entry() {
                 (has_room, waited) = (self.sync(&mut durable)?, Duration::ZERO);
+                copied_at = waited;
+            } else if waited - copied_at >= every {
+                (has_room, copied_at) = (self.sync_if_alone(&mut copied)?, waited);
             }
             // Applied entries are committed, and synced in this member's log.
             let applied = self.latest.peek(|state| state.applied.index);
@@ -125,7 +130,6 @@ impl EngineSync {
 
     fn can_wait(&self) -> bool {
         self.latest.policy.restarts_from_log
-            && self.latest.peek(|state| state.conf_state.voters.len()) > 1
             && self.unsynced_bytes.load(Ordering::Relaxed) < PUT_OFF_BYTES_MAX
     }
 
@@ -144,6 +148,20 @@ impl EngineSync {
     fn is_snapshot_due(&self, applied: Index) -> bool {
         let entries = applied.0.saturating_sub(self.snapshot_index.load(Ordering::Relaxed));
         entries >= self.trim.step_entries
+    }
+
+    /// Syncs the only voter's engine incrementally. Returns whether the disk had room.
+    fn sync_if_alone(&self, copied: &mut Index) -> Result<bool, StopReason> {
+        let (index, voters) =
+            self.latest.peek(|state| (state.applied.index, state.conf_state.voters.len()));
+        if voters <= 1 && index.0 > copied.0.max(self.durable_index.load(Ordering::Relaxed)) {
+            match self.stores.sync_incrementally() {
+                Ok(()) => *copied = index,
+                Err(Fault::Full { .. }) => return Ok(false),
+                Err(fault) => return Err(fault.into()),
+            }
+        }
+        Ok(true)
     }
 
     /// Syncs the engine, unless everything that is applied is known to be durable. Returns whether

@@ -48,6 +48,14 @@ impl MeteredEngine {
             cached.valid_until = Instant::now();
         }
     }
+
+    fn timed_sync(&self, sync: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
+        let began = Instant::now();
+        let synced = sync();
+        self.metrics.engine.syncs.took(began.elapsed());
+        self.outdate();
+        synced
+    }
 }
 
 impl Backend for MeteredEngine {
@@ -63,11 +71,11 @@ impl Backend for MeteredEngine {
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        let began = Instant::now();
-        let synced = self.engine.sync();
-        self.metrics.engine.syncs.took(began.elapsed());
-        self.outdate();
-        synced
+        self.timed_sync(|| self.engine.sync())
+    }
+
+    fn sync_incrementally(&self) -> Result<(), Fault> {
+        self.timed_sync(|| self.engine.sync_incrementally())
     }
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {

@@ -176,14 +176,15 @@ impl<P: Fn() -> Option<Priority> + Send + Sync> View for PacedView<P> {
     ) -> Result<(), Fault> {
         let mut stretch = mem::take(&mut *self.stretch.lock());
         let mut is_wanted = true;
-        let scanned = self.view.scan(table, bounds, direction, projection, &mut |key, value| {
-            stretch.worked(&*self.pace, key.len() + value.len(), || {
-                let priority = (self.priority)();
-                is_wanted = priority.is_some();
-                priority.unwrap_or(Priority::Urgent)
+        let scanned =
+            self.view.scan_once(table, bounds, direction, projection, &mut |key, value| {
+                stretch.worked(&*self.pace, key.len() + value.len(), || {
+                    let priority = (self.priority)();
+                    is_wanted = priority.is_some();
+                    priority.unwrap_or(Priority::Urgent)
+                });
+                if is_wanted { visit(key, value) } else { Step::Stop }
             });
-            if is_wanted { visit(key, value) } else { Step::Stop }
-        });
         *self.stretch.lock() = stretch;
         scanned
     }

@@ -75,6 +75,12 @@ impl Stores {
         self.with_engine(|backend| backend.sync())
     }
 
+    /// See [`Backend::sync_incrementally`].
+    pub(crate) fn sync_incrementally(&self) -> Result<(), Fault> {
+        let _exclusive = self.engine.lock();
+        self.with_engine(|backend| backend.sync_incrementally())
+    }
+
     /// For the member's own threads, which end before the engine is closed.
     fn with_engine<T>(&self, act: impl FnOnce(&Arc<dyn Backend>) -> T) -> T {
         self.with(|open| act(&open.backend)).expect("a member's threads end before its engine")

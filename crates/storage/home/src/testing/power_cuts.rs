@@ -76,7 +76,11 @@ impl EngineHistory {
     }
 
     fn write_and_sync(&mut self, engine: &dyn Backend, batches: u64, disk_syncs: &dyn Fn() -> u64) {
-        for _ in 0..batches {
+        for number in 0..batches {
+            if (1..=2).contains(&number) {
+                engine.sync_incrementally().expect("it is synced");
+                self.acknowledged.push((disk_syncs(), self.contents.len() - 1));
+            }
             let mut content = self.contents.last().expect("there is a first content").clone();
             write(engine, &mut content, self.contents.len() as u64);
             self.contents.push(content);

@@ -1,0 +1,146 @@
+//! The redo file, which makes a small memtable durable with one append instead of a flush.
+//!
+//! ```text
+//!   record   length of the changes u32 · XXH3 of the changes u64 · change…
+//!   change   table u8 · key length u32 · key · value length + 1, or 0 for a deletion, u32 · value
+//! ```
+//!
+//! Numbers are little-endian. Each record holds whole batches. Its checksum is seeded with the
+//! previous checksum, and the first one with the manifest's ID of the last flush. So a flush
+//! invalidates all records, and so does a release that does not know this file. Reading ends at the
+//! first invalid record; the Raft log still has the rest.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use backend::{Fault, Table};
+use bytes::{Buf, BufMut, Bytes};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::fault;
+use crate::memtable::{Change, Record};
+
+const NAME: &str = "redo";
+/// The name while the first record is written.
+const NEXT: &str = "redo-next";
+
+/// A redo file that this process has created. It never appends to an older one, which may have a
+/// torn end, or a hard link in another member's directory.
+pub(crate) struct RedoFile {
+    file: File,
+    /// The checksum of the last record.
+    seed: u64,
+    /// The number of the memtable's versions that the file contains.
+    pub(crate) versions: usize,
+}
+
+impl RedoFile {
+    /// Replaces the tree's redo file, atomically and durably.
+    pub(crate) fn create(tree: &Path, flush_id: u64, first: &[Record<'_>]) -> Result<Self, Fault> {
+        let (next, path) = (tree.join(NEXT), tree.join(NAME));
+        let failed = |error| fault::io("creating", &path, &error);
+        unless_missing(fs::remove_file(&next)).map_err(failed)?;
+        let file = File::create_new(&next).map_err(failed)?;
+        let this = Self { file, seed: flush_id, versions: 0 }.append(tree, first)?;
+        fs::rename(&next, &path).map_err(failed)?;
+        // As with the manifest, a program that copies the directory may have listed this name.
+        let _ = File::create(&next);
+        home::sync_directory(tree)?;
+        Ok(this)
+    }
+
+    /// Adds a record durably.
+    pub(crate) fn append(mut self, tree: &Path, versions: &[Record<'_>]) -> Result<Self, Fault> {
+        let record = encode(versions, &mut self.seed);
+        let written = self.file.write_all(&record).and_then(|()| self.file.sync_data());
+        written.map_err(|error| fault::io("writing", &tree.join(NAME), &error))?;
+        self.versions += versions.len();
+        Ok(self)
+    }
+}
+
+/// The changes that follow the flush with this ID, in their order.
+pub(crate) fn read(tree: &Path, flush_id: u64) -> Result<Vec<Change>, Fault> {
+    let path = tree.join(NAME);
+    let bytes = unless_missing(fs::read(&path)).map_err(|it| home::Fault::reading(&path, &it))?;
+    let (mut bytes, mut seed, mut changes) = (Bytes::from(bytes), flush_id, Vec::new());
+    while let Some(record) = next_record(&mut bytes, &mut seed) {
+        changes
+            .extend(decode(record).ok_or_else(|| fault::corrupt(&path, "a record is malformed"))?);
+    }
+    Ok(changes)
+}
+
+fn encode(versions: &[Record<'_>], seed: &mut u64) -> Vec<u8> {
+    let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the memtable is small");
+    let mut changes = Vec::new();
+    for Record { key, value, .. } in versions {
+        changes.put_u8(key[0]);
+        changes.put_u32_le(length(&key[1..]));
+        changes.put_slice(&key[1..]);
+        changes.put_u32_le(value.map_or(0, |value| length(value) + 1));
+        changes.put_slice(value.unwrap_or_default());
+    }
+    *seed = xxh3_64_with_seed(&changes, *seed);
+    [&length(&changes).to_le_bytes()[..], &seed.to_le_bytes(), &changes].concat()
+}
+
+fn next_record(bytes: &mut Bytes, seed: &mut u64) -> Option<Bytes> {
+    let (length, checksum) = (bytes.try_get_u32_le().ok()?, bytes.try_get_u64_le().ok()?);
+    let record = take(bytes, length)?;
+    *seed = xxh3_64_with_seed(&record, *seed);
+    (*seed == checksum).then_some(record)
+}
+
+fn decode(mut record: Bytes) -> Option<Vec<Change>> {
+    let mut changes = Vec::new();
+    while let Ok(id) = record.try_get_u8() {
+        let length = record.try_get_u32_le().ok()?;
+        let key = take(&mut record, length)?;
+        let value = match record.try_get_u32_le().ok()?.checked_sub(1) {
+            Some(length) => Some(take(&mut record, length)?),
+            None => None,
+        };
+        changes.push((Table { id, name: NAME }, key, value));
+    }
+    Some(changes)
+}
+
+fn take(bytes: &mut Bytes, length: u32) -> Option<Bytes> {
+    (length as usize <= bytes.len()).then(|| bytes.split_to(length as usize))
+}
+
+fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The checksum would hide the parser of changes from a test that damages files.
+    #[test]
+    fn mutated_changes_are_rejected_or_encode_to_the_same_bytes() {
+        let values = [Some(&b"value"[..]), Some(&[]), None];
+        let valid =
+            encode(&values.map(|value| Record { key: b"\x01key", seqno: 0, value }), &mut 0);
+        let (mut random, mut accepted) = (fastrand::Rng::with_seed(1), 0);
+        for _ in 0..20_000 {
+            let mut input = valid[12..random.usize(13..=valid.len())].to_vec();
+            let at = random.usize(..input.len());
+            input[at] = random.u8(..) >> random.u8(..8);
+            let Some(changes) = decode(input.clone().into()) else { continue };
+            let again = changes.iter().flat_map(|(table, key, value)| {
+                let key = &[&[table.id], &key[..]].concat();
+                encode(&[Record { key, seqno: 0, value: value.as_deref() }], &mut 0).split_off(12)
+            });
+            assert_eq!(Vec::from_iter(again), input);
+            accepted += 1;
+        }
+        assert!((100..10_000).contains(&accepted), "{accepted}");
+    }
+}
