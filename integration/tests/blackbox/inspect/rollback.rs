@@ -246,7 +246,8 @@ fn compacted_keys_come_from_a_snapshot_or_from_encrypted_backups() {
 /// A range for each page would count all remaining keys each time.
 #[test]
 fn old_keys_are_streamed_across_pages() {
-    for (cluster, ctl) in [etcdd(), etcd(&[])] {
+    // Each view is opened with one range. On etcdd, a count decides against using the history.
+    for ((cluster, ctl), expected) in [(etcdd(), " 3"), (etcd(&[]), " 2")] {
         fill(&ctl, (0..2_000).map(|at| (format!("/{at:04}"), "v".repeat(10_000))));
         let revision = ctl.json(&["del", "/", "--prefix"])["header"]["revision"].take();
         let [plan, _] = run(
@@ -258,7 +259,7 @@ fn old_keys_are_streamed_across_pages() {
         let ranges = metrics
             .lines()
             .find(|it| it.starts_with("grpc_server_started_total{grpc_method=\"Range\""));
-        assert!(ranges.is_some_and(|line| line.ends_with(" 2")), "{ranges:?}");
+        assert!(ranges.is_some_and(|line| line.ends_with(expected)), "{ranges:?}");
     }
 }
 
@@ -282,4 +283,30 @@ fn permission_for_the_keys_is_enough() {
         assert!(!run(&ctl, "rollback k --exact --rev=2 -y")[1].contains(":pw"));
         assert_eq!(rows(&ctl, &["history", "k"]).len(), 3);
     }
+}
+
+#[test]
+fn a_few_changes_among_many_keys_are_found_without_a_scan() {
+    let (cluster, ctl) = etcdd();
+    let has_scanned = || {
+        let (_, page) = cluster.client().page("/metrics").expect("the member responds");
+        let mut started = page.lines().filter(|it| it.starts_with("grpc_server_started_total"));
+        started.any(|line| line.contains("\"RangeStream\"") && !line.ends_with(" 0"))
+    };
+    fill(&ctl, (10_000..31_000).map(|number| (format!("k{number}"), "1")));
+    let before = ctl.json(&["get", "k"])["header"]["revision"].take();
+    let writes = "put k10001 2, del k10002, put k10003 1, put k4 1, put k5 1, del k5, put other 1";
+    writes.split(", ").for_each(|line| drop(run(&ctl, line)));
+    let keys = |flag: &str| -> Vec<_> {
+        let rows = rows(&ctl, &["diff", "k", flag, &before.to_string()]);
+        rows.into_iter().map(|mut row| row["key"].take()).collect()
+    };
+    assert_eq!([keys("--from-rev"), keys("--to-rev")], [["k10001", "k10002", "k4"]; 2]);
+    let [plan, _] = run(&ctl, &format!("rollback k --rev={before} --yes"));
+    assert_eq!(plan, "revert   k10001\nrestore  k10002\ndelete   k4\n");
+    assert!(!has_scanned());
+
+    run(&ctl, "del k200 --prefix");
+    assert_eq!(keys("--from-rev").len(), 100);
+    assert!(has_scanned());
 }

@@ -75,6 +75,7 @@ pub(crate) fn diff(call: &Call) -> Result<(), Failure> {
     let to = read(call, View::open(new, new_side.source_name(), &prefix, to))?;
     let mut options = DiffOptions::default();
     options.ignores_leases = call.flags.bool("ignore-leases");
+    options.is_one_cluster = *old_side == new_side && new_side.offline.is_none();
     let (mut changes, mut differs) = (Diff::new(&from, &to, &prefix, options), false);
     while let Some(change) = read(call, changes.next())? {
         differs = true;

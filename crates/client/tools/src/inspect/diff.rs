@@ -1,12 +1,22 @@
 //! The keys that differ between two views.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use client::{Get, Keys};
+use futures_util::future::try_join;
 use proto::mvccpb::KeyValue;
 
 use super::cursor::{Cursor, View};
 use super::error::ReadError;
+use super::history::{History, HistoryError, HistoryItem};
+
+/// Scanning fewer keys takes no longer than finding the end of a history.
+const SCANNED_KEYS_MIN: i64 = 20_000;
+
+/// A scan reads about this many keys in the round trip of one get on a local network.
+const SCANNED_KEYS_PER_GET: i64 = 500;
 
 /// What a [`Diff`] compares. It never compares revisions or versions.
 #[derive(Clone, Copy, Debug, Default)]
@@ -14,6 +24,8 @@ use super::error::ReadError;
 pub struct DiffOptions {
     /// Whether keys with equal values are equal even if their leases differ.
     pub ignores_leases: bool,
+    /// Whether both views read the same cluster, whose history can then name the changed keys.
+    pub is_one_cluster: bool,
 }
 
 /// A key that differs. At least one side has a record.
@@ -36,12 +48,24 @@ pub struct Diff<'a> {
     /// The record of each side that is read but not yet compared.
     heads: [Option<KeyValue>; 2],
     options: DiffOptions,
+    views: [&'a View; 2],
+    /// The prefix, until its history has been tried.
+    unsearched: Option<Bytes>,
+    /// The remaining keys that can differ. Without them, the cursors read all keys.
+    written: Option<BTreeSet<Bytes>>,
 }
 
 impl<'a> Diff<'a> {
     /// Starts before the first key with this prefix.
     pub fn new(old: &'a View, new: &'a View, prefix: &Bytes, options: DiffOptions) -> Self {
-        Self { cursors: [old.scan(prefix), new.scan(prefix)], heads: [None, None], options }
+        Self {
+            cursors: [old.scan(prefix), new.scan(prefix)],
+            heads: [None, None],
+            options,
+            views: [old, new],
+            unsearched: options.is_one_cluster.then(|| prefix.clone()),
+            written: None,
+        }
     }
 
     /// The next change in the order of keys, or `None` after the last one.
@@ -50,27 +74,76 @@ impl<'a> Diff<'a> {
     ///
     /// If a page cannot be read. The comparison cannot continue then.
     pub async fn next(&mut self) -> Result<Option<Change>, ReadError> {
-        loop {
-            for (head, cursor) in self.heads.iter_mut().zip(&mut self.cursors) {
-                if head.is_none() {
-                    *head = cursor.next().await?;
-                }
-            }
-            let (order, key) = match &self.heads {
-                [Some(old), Some(new)] => (old.key.cmp(&new.key), (&old.key).min(&new.key)),
-                [Some(old), None] => (Ordering::Less, &old.key),
-                [None, Some(new)] => (Ordering::Greater, &new.key),
-                [None, None] => return Ok(None),
-            };
-            let key = key.clone();
-            let old = self.heads[0].take_if(|_| order.is_le());
-            let new = self.heads[1].take_if(|_| order.is_ge());
+        if let Some(prefix) = self.unsearched.take() {
+            self.written = written_keys(self.views, &prefix).await;
+        }
+        while let Some(Change { key, old, new }) = self.next_key().await? {
             let ignores_leases = self.options.ignores_leases;
             let is_equal = matches!((&old, &new), (Some(old), Some(new))
                 if old.value == new.value && (ignores_leases || old.lease == new.lease));
-            if !is_equal {
+            if !is_equal && (old.is_some() || new.is_some()) {
                 return Ok(Some(Change { key, old, new }));
             }
         }
+        Ok(None)
     }
+
+    /// The records of the next key, which may be equal or missing on both sides.
+    async fn next_key(&mut self) -> Result<Option<Change>, ReadError> {
+        if let Some(written) = &mut self.written {
+            let Some(key) = written.pop_first() else { return Ok(None) };
+            let [old, new] = self.views.map(|view| view.get(Get::new(Keys::one(key.clone()))));
+            let (mut old, mut new) = try_join(old, new).await?;
+            return Ok(Some(Change { key, old: old.kvs.pop(), new: new.kvs.pop() }));
+        }
+        for (head, cursor) in self.heads.iter_mut().zip(&mut self.cursors) {
+            if head.is_none() {
+                *head = cursor.next().await?;
+            }
+        }
+        let (order, key) = match &self.heads {
+            [Some(old), Some(new)] => (old.key.cmp(&new.key), (&old.key).min(&new.key)),
+            [Some(old), None] => (Ordering::Less, &old.key),
+            [None, Some(new)] => (Ordering::Greater, &new.key),
+            [None, None] => return Ok(None),
+        };
+        let key = key.clone();
+        let old = self.heads[0].take_if(|_| order.is_le());
+        let new = self.heads[1].take_if(|_| order.is_ge());
+        Ok(Some(Change { key, old, new }))
+    }
+}
+
+/// The history is incomplete, or has too many changes.
+struct NeedsScan;
+
+impl From<HistoryError> for NeedsScan {
+    fn from(_: HistoryError) -> Self {
+        Self
+    }
+}
+
+/// The keys that were written between the revisions of two views, if reading only those is faster.
+/// After any error, a scan gives the same result or reports the cause.
+async fn written_keys(mut views: [&View; 2], prefix: &Bytes) -> Option<BTreeSet<Bytes>> {
+    views.sort_by_key(|view| view.revision());
+    let [earlier, later] = views;
+    // Only etcdd has this call. etcd counts slowly, and its proxy cannot confirm a history's end.
+    later.client.revision_times().await.ok()??;
+    let count = Get::new(later.scope.keys(prefix, prefix)).count_only();
+    let keys = later.at(0).get(count).await.ok()?.count;
+    if keys < SCANNED_KEYS_MIN + (later.revision() - earlier.revision()) {
+        return None;
+    }
+    let (mut written, mut left) = (BTreeSet::new(), keys / SCANNED_KEYS_PER_GET);
+    let history = History::new(later, prefix, earlier.revision() + 1);
+    let listed = history.list(|item| match item {
+        HistoryItem::Put(record) | HistoryItem::Delete(record) if left > 0 => {
+            left -= 1;
+            written.insert(Bytes::copy_from_slice(&record.key));
+            Ok(())
+        }
+        _ => Err(NeedsScan),
+    });
+    listed.await.ok().map(|()| written)
 }

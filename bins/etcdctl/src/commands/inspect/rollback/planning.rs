@@ -62,6 +62,7 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     options.restores_only_deleted = call.flags.bool("deleted-only");
     options.includes_leased = call.flags.bool("include-leased");
     options.allows_other_history = call.flags.bool("other-history");
+    options.is_one_cluster = !call.flags.given("from-backup") && !call.flags.given("from-snapshot");
     if earlier.revision() > current.revision() && !options.allows_other_history {
         return Err(Failure::new(
             Exit::Error,

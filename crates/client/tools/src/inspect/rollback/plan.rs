@@ -32,6 +32,8 @@ pub struct PlanOptions {
     pub includes_leased: bool,
     /// Whether the earlier view may be of another cluster, or of a discarded history.
     pub allows_other_history: bool,
+    /// As [`DiffOptions::is_one_cluster`].
+    pub is_one_cluster: bool,
 }
 
 /// What a plan does with a key.
@@ -160,8 +162,9 @@ impl Plan {
             timeline: timeline_of(&current.client).await?,
         };
         let mut planner = Planner::new(&current.client, &header, options)?;
+        let compared = DiffOptions { is_one_cluster: options.is_one_cluster, ..Default::default() };
         for prefix in &header.prefixes {
-            let mut changes = Diff::new(earlier, current, prefix, DiffOptions::default());
+            let mut changes = Diff::new(earlier, current, prefix, compared);
             while let Some(Change { key, old, new }) = changes.next().await? {
                 if !options.allows_other_history
                     && new
