@@ -7,7 +7,7 @@ use backend::{Direction, Fault, Projection, Step, View};
 use bytes::Bytes;
 use units::{Revision, planted};
 
-use crate::group::Group;
+use crate::group::{Group, PREFETCHED_KEYS};
 use crate::revision::RevisionKey;
 use crate::size;
 use crate::store::Store;
@@ -79,9 +79,13 @@ impl Compaction {
     ///
     /// A fault of the engine.
     pub fn step(&mut self, group: &mut Group, budget: Budget) -> Result<bool, Fault> {
-        let (passed, done) = self.pass(group, budget)?;
-        for version in passed {
-            self.drop_behind(group, &version)?;
+        let (mut passed, done) = self.pass(group, budget)?;
+        // Two passes write the keys of a deleted range in ascending order, which is cheaper.
+        passed.iter().try_for_each(|version| self.drop_previous(group, version))?;
+        passed.retain(|version| version.tombstone && version.at.main < self.to);
+        for chunk in passed.chunks(PREFETCHED_KEYS) {
+            group.prefetch(chunk.iter().map(|version| &version.key[..]));
+            chunk.iter().try_for_each(|version| Self::drop_tombstone(group, version))?;
         }
         if done {
             group.store.finished = self.to;
@@ -121,10 +125,9 @@ impl Compaction {
         Ok((passed, done))
     }
 
-    /// Removes the version that `version` supersedes, and `version` itself if it is a tombstone
-    /// below the compacted revision.
-    fn drop_behind(&self, group: &mut Group, version: &Passed) -> Result<(), Fault> {
-        let Passed { at, key, bytes, tombstone, previous, previous_bytes } = version;
+    /// Removes the version that `version` supersedes.
+    fn drop_previous(&self, group: &mut Group, version: &Passed) -> Result<(), Fault> {
+        let Passed { at, key, previous, previous_bytes, .. } = version;
         // The previous compaction removed the versions that were superseded up to `from`.
         if let Some(previous) = previous.filter(|_| at.main > self.from) {
             // An interrupted compaction may have removed the version and counted its bytes.
@@ -132,9 +135,14 @@ impl Compaction {
             let freed = if is_known { Some(*previous_bytes) } else { stored(group, previous)? };
             drop_superseded(group, key, previous, freed);
         }
-        if !tombstone || at.main >= self.to {
-            return Ok(());
-        }
+        Ok(())
+    }
+
+    /// Removes a tombstone below the compacted revision.
+    fn drop_tombstone(
+        group: &mut Group,
+        Passed { at, key, bytes, .. }: &Passed,
+    ) -> Result<(), Fault> {
         // If the key was not created again, its head refers to the tombstone and must go with it.
         if group.reader().head(key)?.is_some_and(|head| head.at == *at) {
             group.overlay.delete(REVISIONS, at.encode().to_vec());

@@ -191,6 +191,23 @@ impl Fences {
         Ok(())
     }
 
+    /// Like [`record`](Self::record) for the deletion of living keys, in ascending order.
+    pub(crate) fn record_deaths<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>) {
+        let mut keys = keys.peekable();
+        while let Some(first) = keys.next() {
+            let (at, mut count) = (self.find(first), 1);
+            let end = self.after(&self.block_at(at)).map(|next| next.start);
+            while keys.next_if(|key| end.is_none_or(|end| *key < end)).is_some() {
+                count += 1;
+            }
+            self.keys -= u64::from(count);
+            let chunk = self.chunk_mut(at.0);
+            chunk.living -= u64::from(count);
+            chunk.fences[at.1].living -= count;
+            chunk.fences[at.1].dead += count;
+        }
+    }
+
     /// Writes the differences from `former` to the overlay.
     pub(crate) fn write(&self, former: &Self, overlay: &mut Overlay) {
         if Arc::ptr_eq(&self.chunks, &former.chunks) {

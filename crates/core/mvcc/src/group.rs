@@ -27,6 +27,9 @@ use crate::tables::{
     REVISIONS, SIZE, history_key, history_value, write_dead_head, write_head, write_version,
 };
 
+/// The keys whose cached heads are loaded together. They fit into the processor's first cache.
+pub(crate) const PREFETCHED_KEYS: usize = 32;
+
 /// The memory that a change takes until its batch is written, at most: its records in up to four
 /// tables, its event, and its note in the list of recent creations and deletions.
 #[must_use]
@@ -134,6 +137,12 @@ impl Group {
         self.command_bytes
     }
 
+    /// Whether a piece of the current command has been written.
+    #[must_use]
+    pub fn has_pieces(&self) -> bool {
+        self.has_pieces
+    }
+
     /// Whether the group must end after the last command: its commands take this much memory, or
     /// the last one was written in pieces.
     #[must_use]
@@ -213,9 +222,10 @@ impl Group {
         // key was created, and a compaction finds the tombstone by itself.
         let previous = head.as_ref().filter(|head| head.lives());
         let (place, version) = write_version(&mut self.arena, at, false, previous, &record);
-        let encoded = encode_put(&version[version.len() - record.len()..]);
+        let stored = &version[version.len() - record.len()..];
+        let (encoded, bytes) = (encode_put(stored), stored.len() as u64);
         self.overlay.put(REVISIONS, place, version);
-        let bytes = record.len() as u64;
+
         self.store.size += size::of_version(key.len(), bytes) + size::of_copy(bytes);
         let written = write_head(&mut self.arena, at, &record, self.store.fences.keys());
         self.write_head(key, Head { at, life: Some(life), bytes }, written);
@@ -277,8 +287,14 @@ impl Group {
             })?;
         }
         self.operations.deletes += u64::from(rest.is_none());
-        for (head, former) in &found {
-            self.delete(&former.key, head)?;
+        for chunk in found.chunks(PREFETCHED_KEYS) {
+            if chunk.len() > 1 {
+                self.prefetch(chunk.iter().map(|(_, former)| &former.key[..]));
+            }
+            chunk.iter().try_for_each(|(head, former)| self.delete(&former.key, head))?;
+        }
+        if !planted!(FenceForgetsDelete) {
+            self.store.fences.record_deaths(found.iter().map(|(_, former)| &former.key));
         }
         Ok((found.into_iter().map(|(_, former)| former).collect(), rest))
     }
@@ -366,7 +382,7 @@ impl Group {
         RevisionKey { main: self.store.revision.next(), sub: self.changes }
     }
 
-    /// Deletes a living key, whose head is `head`.
+    /// Deletes a living key, whose head is `head`. The caller updates the fences.
     fn delete(&mut self, key: &Bytes, head: &Head) -> Result<(), Fault> {
         let at = self.next_place();
         let record = KeyValue { key, ..KeyValue::default() };
@@ -376,13 +392,16 @@ impl Group {
         let written = write_dead_head(&mut self.arena, key, at);
         self.write_head(key, Head { at, life: None, bytes: 0 }, written);
         self.supersede(key, head);
-        if !planted!(FenceForgetsDelete) {
-            self.store.fences.record(&self.overlay, key, HeadChange::Died)?;
-        }
         self.store.lately.push(at.main, false, key);
         let gone = KeyValue { modified: at.main, ..record };
-        let encoded = encode_delete(&gone);
-        let (key, previous) = (key_of(&encoded, &gone), self.previous(key, Some(head))?);
+        let previous = self.previous(key, Some(head))?;
+        // Of the events of a command in pieces, only the keys are used.
+        let (key, encoded) = if self.has_pieces {
+            (key.clone(), Bytes::new())
+        } else {
+            let encoded = encode_delete(&gone);
+            (key_of(&encoded, &gone), encoded)
+        };
         self.note(Event { key, kind: EventKind::Delete, create: false, encoded, previous }, 0);
         Ok(())
     }

@@ -1,16 +1,20 @@
 //! A view of the engine combined with changes that are not written yet.
 
+mod changes;
+
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::borrow::Borrow;
-use core::cmp::Ordering;
 use core::iter::Peekable;
 use core::ops::Bound;
 
 use backend::{Batch, Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
+
+use self::changes::TableChanges;
+
+/// The tables that a put with a lease changes.
+const TABLES_USUAL: usize = 7;
 
 /// A view with changes on top. It reads as the engine will once the changes are written. Commands
 /// can therefore read the changes of earlier commands in their group with the code that reads an
@@ -21,63 +25,31 @@ pub struct Overlay {
     view: Arc<dyn View>,
     /// The changes by table. Only a few tables exist, so this is searched linearly. Tables without
     /// changes are left out.
-    tables: Vec<(Table, Changes)>,
-}
-
-/// The new values of keys; `None` for deleted keys.
-type Changes = BTreeMap<Key, Option<Bytes>>;
-
-/// A key that sorts like its bytes, but is compared without a call of `memcmp`.
-#[derive(PartialEq, Eq)]
-struct Key(Bytes);
-
-impl Ord for Key {
-    #[inline]
-    fn cmp(&self, other: &Self) -> Ordering {
-        let mut words = self.0.as_chunks().0.iter().zip(other.0.as_chunks().0);
-        match words.find(|(own, other): &(&[u8; 8], &[u8; 8])| own != other) {
-            Some((own, other)) => u64::from_be_bytes(*own).cmp(&u64::from_be_bytes(*other)),
-            None => {
-                let same = self.0.len().min(other.0.len()) / 8 * 8;
-                self.0[same..].iter().cmp(&other.0[same..])
-            }
-        }
-    }
-}
-
-impl PartialOrd for Key {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Borrow<[u8]> for Key {
-    fn borrow(&self) -> &[u8] {
-        &self.0
-    }
+    tables: Vec<(Table, TableChanges)>,
 }
 
 impl Overlay {
     /// An overlay without changes.
     #[must_use]
     pub fn new(view: Arc<dyn View>) -> Self {
-        Self { view, tables: Vec::new() }
+        Self { view, tables: Vec::with_capacity(TABLES_USUAL) }
     }
 
     /// Sets the value of a key.
     pub fn put(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        self.changes_mut(table).insert(Key(key.into()), Some(value.into()));
+        self.changes_mut(table).insert(key.into(), Some(value.into()));
     }
 
     /// Deletes a key.
     pub fn delete(&mut self, table: Table, key: impl Into<Bytes>) {
-        self.changes_mut(table).insert(Key(key.into()), None);
+        self.changes_mut(table).insert(key.into(), None);
     }
 
     /// The keys of a table whose values the changes set, in ascending order.
     pub fn written(&self, table: Table) -> impl Iterator<Item = &Bytes> {
-        let changes = self.changes(table).into_iter().flatten();
-        changes.filter(|(_, value)| value.is_some()).map(|(Key(key), _)| key)
+        let changes = self.changes(table).into_iter();
+        let changes = changes.flat_map(|all| all.range((Bound::Unbounded, Bound::Unbounded)));
+        changes.filter(|(_, value)| value.is_some()).map(|(key, _)| key)
     }
 
     /// Converts the changes into a batch.
@@ -85,24 +57,19 @@ impl Overlay {
     pub fn into_batch(self) -> Batch {
         let mut batch = Batch::with_capacity(self.tables.iter().map(|(_, all)| all.len()).sum());
         for (table, changes) in self.tables {
-            for (Key(key), value) in changes {
-                match value {
-                    Some(value) => batch.put(table, key, value),
-                    None => batch.delete(table, key),
-                }
-            }
+            changes.write(table, &mut batch);
         }
         batch
     }
 
-    fn changes(&self, table: Table) -> Option<&Changes> {
+    fn changes(&self, table: Table) -> Option<&TableChanges> {
         self.tables.iter().find(|(one, _)| one.id == table.id).map(|(_, changes)| changes)
     }
 
-    fn changes_mut(&mut self, table: Table) -> &mut Changes {
+    fn changes_mut(&mut self, table: Table) -> &mut TableChanges {
         let place = self.tables.iter().position(|(one, _)| one.id == table.id);
         let place = place.unwrap_or_else(|| {
-            self.tables.push((table, Changes::new()));
+            self.tables.push((table, TableChanges::default()));
             self.tables.len() - 1
         });
         &mut self.tables[place].1
@@ -156,7 +123,7 @@ type Mine<'a> = Box<dyn Iterator<Item = (&'a Bytes, &'a Option<Bytes>)> + 'a>;
 
 /// A scan that merges the changes with the records of the view.
 struct Merge<'a, 'v> {
-    changes: &'a Changes,
+    changes: &'a TableChanges,
     bounds: Bounds<'a>,
     direction: Direction,
     projection: Projection,
@@ -246,8 +213,8 @@ impl Merge<'_, '_> {
     }
 }
 
-fn between<'a>(changes: &'a Changes, bounds: Bounds<'_>, direction: Direction) -> Mine<'a> {
-    let range = changes.range::<[u8], _>(bounds).map(|(Key(key), value)| (key, value));
+fn between<'a>(changes: &'a TableChanges, bounds: Bounds<'_>, direction: Direction) -> Mine<'a> {
+    let range = changes.range(bounds);
     match direction {
         Direction::Ascending => Box::new(range),
         Direction::Descending => Box::new(range.rev()),

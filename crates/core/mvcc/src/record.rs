@@ -156,6 +156,7 @@ pub(crate) struct KeyValue<'a> {
 }
 
 impl KeyValue<'_> {
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         let numbers = self.numbers().iter().map(|(_, number)| number_len(*number)).sum::<usize>();
         bytes_len(self.key) + numbers + bytes_len(self.value)

@@ -110,7 +110,7 @@ impl Work<'_> {
         while let Some(keys) = left {
             self.make_room(rest)?;
             let gone;
-            (gone, left) = self.group.delete_some(&keys, self.batch_bytes_max)?;
+            (gone, left) = self.group.delete_some(&keys, self.piece_bytes_max())?;
             deleted += gone.len() as u64;
             for former in &gone {
                 attach(self.group.tables_mut(), &former.key, former.lease, LeaseId::NONE);

@@ -22,6 +22,10 @@ use crate::tables::{APPLIED, LEASE_KEYS, META, damaged, encode_position, read_le
 /// These are about 14,000 short keys, so the cost of a further batch does not matter.
 pub(crate) const BATCH_BYTES_MAX: usize = 16 << 20;
 
+/// Only a command without pieces keeps its events. After the first piece, a smaller size is faster,
+/// because it fits into the processor's cache.
+const LATER_PIECE_BYTES_MAX: usize = 1 << 20;
+
 /// What remains of a command after one of its pieces.
 pub(crate) struct Unfinished {
     /// The number of changes that the command has made.
@@ -41,10 +45,16 @@ impl Unfinished {
 }
 
 impl Work<'_> {
+    /// The memory of the current command after which a piece is written.
+    pub(crate) fn piece_bytes_max(&self) -> usize {
+        let limit = self.batch_bytes_max;
+        if self.group.has_pieces() { limit.min(LATER_PIECE_BYTES_MAX) } else { limit }
+    }
+
     /// Writes a piece if the current command takes too much memory. Call this before each change.
     /// `rest` returns a command that makes this change and all later ones.
     pub(crate) fn make_room(&mut self, rest: &dyn Fn() -> Command) -> Result<(), Fault> {
-        if self.group.command_bytes() < self.batch_bytes_max {
+        if self.group.command_bytes() < self.piece_bytes_max() {
             return Ok(());
         }
         self.write_piece(&rest())

@@ -1,0 +1,107 @@
+//! The unwritten changes of one table, in the order of their keys.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use core::borrow::Borrow;
+use core::cmp::Ordering;
+use core::ops::{Bound, RangeBounds};
+
+use backend::{Batch, Bounds, Table};
+use bytes::Bytes;
+
+/// The new values of keys; `None` for deleted keys.
+///
+/// New versions, deletions of a range and compactions write their keys in ascending order, and
+/// appending costs a fraction of an insertion into a tree.
+#[derive(Default)]
+pub(super) struct TableChanges {
+    tree: BTreeMap<Key, Option<Bytes>>,
+    /// Sorted keys that are above all those in `tree`. It is empty only if `tree` is.
+    tail: VecDeque<(Key, Option<Bytes>)>,
+}
+
+impl TableChanges {
+    pub(super) fn insert(&mut self, key: Bytes, value: Option<Bytes>) {
+        let key = Key(key);
+        if self.tail.back().is_none_or(|(last, _)| *last < key) {
+            return self.tail.push_back((key, value));
+        }
+        while let Some((lower, value)) = self.tail.pop_front_if(|(first, _)| *first < key) {
+            self.tree.insert(lower, value);
+        }
+        match &mut self.tail[0] {
+            (first, old) if (*first).cmp(&key).is_eq() => *old = value,
+            _ => drop(self.tree.insert(key, value)),
+        }
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
+        if *key < *self.tail.front()?.0.0 {
+            return self.tree.get(key);
+        }
+        if *key > *self.tail.back()?.0.0 {
+            return None;
+        }
+        let at = self.tail.binary_search_by(|(Key(other), _)| other[..].cmp(key)).ok()?;
+        Some(&self.tail[at].1)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.tree.len() + self.tail.len()
+    }
+
+    /// The changes within bounds that are not reversed.
+    pub(super) fn range<'a>(
+        &'a self,
+        (start, end): Bounds<'_>,
+    ) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Option<Bytes>)> + use<'a> {
+        let has =
+            |bounds: Bounds<'_>, key: &Key| RangeBounds::<[u8]>::contains(&bounds, &key.0[..]);
+        let from = self.tail.partition_point(|(key, _)| !has((start, Bound::Unbounded), key));
+        let to = self.tail.partition_point(|(key, _)| has((Bound::Unbounded, end), key));
+        let tree = self.tree.range::<[u8], _>((start, end)).map(|(Key(key), value)| (key, value));
+        tree.chain(self.tail.range(from..to).map(|(Key(key), value)| (key, value)))
+    }
+
+    /// Adds the changes to a batch, in the order of their keys.
+    pub(super) fn write(self, table: Table, batch: &mut Batch) {
+        let mut add = |(Key(key), value): (Key, Option<Bytes>)| match value {
+            Some(value) => batch.put(table, key, value),
+            None => batch.delete(table, key),
+        };
+        if !self.tree.is_empty() {
+            self.tree.into_iter().for_each(&mut add);
+        }
+        Vec::from(self.tail).into_iter().for_each(add);
+    }
+}
+
+/// A key that sorts like its bytes, but is compared without a call of `memcmp`.
+#[derive(PartialEq, Eq)]
+struct Key(Bytes);
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let mut words = self.0.as_chunks().0.iter().zip(other.0.as_chunks().0);
+        match words.find(|(own, other): &(&[u8; 8], &[u8; 8])| own != other) {
+            Some((own, other)) => u64::from_be_bytes(*own).cmp(&u64::from_be_bytes(*other)),
+            None => {
+                let same = self.0.len().min(other.0.len()) / 8 * 8;
+                self.0[same..].iter().cmp(&other.0[same..])
+            }
+        }
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        &self.0
+    }
+}
