@@ -176,3 +176,15 @@ fn bad_arguments_are_named() {
         assert!(error.contains("status: 128") && error.contains(text), "{error}");
     }
 }
+
+#[test]
+fn a_cached_hash_equals_the_hash_of_etcd_across_writes_and_compactions() {
+    let sides = [etcdd(), etcd(&[])];
+    for line in ["put a 1", "put b 1", "compact 3", "put a 2", "del b", "compact 4", "del a"] {
+        let [ours, theirs] = sides.each_ref().map(|(_, ctl)| {
+            run(ctl, &line.replace("compact", "compact --physical"));
+            ctl.json(&["endpoint", "hashkv", "--cached"])[0]["HashKV"]["hash"].as_u64().expect(line)
+        });
+        assert_eq!(ours, theirs, "after {line}");
+    }
+}

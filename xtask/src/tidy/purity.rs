@@ -36,8 +36,9 @@ const PURE: &[Pure] = &[
     pure("crates/journal/contract", &["bytes", "crc32c", "parking_lot"]),
     pure("crates/machine/contract", &["bytes"]),
     pure("crates/machine/etcd", &["bytes"]),
-    // `sha2`: a hash stands for the end of a long key.
-    pure("crates/core/mvcc", &["bytes", "prost", "sha2"]),
+    // `sha2`: a hash stands for the end of a long key. `crc32c`: etcd's hashes.
+    // `xxhash-rust`: the cache of heads.
+    pure("crates/core/mvcc", &["bytes", "crc32c", "prost", "sha2", "xxhash-rust"]),
     pure("crates/core/node", &["bytes", "prost"]),
     pure("crates/core/pipeline", &["bytes"]),
     // Only its services need `std`, `tonic` and `tonic-prost`. Features turn them on.

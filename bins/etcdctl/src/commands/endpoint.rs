@@ -19,11 +19,18 @@ pub(crate) static CLUSTER_FLAG: [Flag; 1] = [Flag::new(
     "use the client URLs of all members instead of --endpoints",
 )];
 
-pub(crate) static HASHKV_FLAGS: [Flag; 1] = [Flag::new(
-    "rev",
-    FlagType::Int,
-    "hash the history up to this revision; 0 means the current one",
-)];
+pub(crate) static HASHKV_FLAGS: [Flag; 2] = [
+    Flag::new(
+        "cached",
+        FlagType::Bool,
+        "read only the changes since the last cached hash; this misses new damage to older data",
+    ),
+    Flag::new(
+        "rev",
+        FlagType::Int,
+        "hash the history up to this revision; 0 means the current one",
+    ),
+];
 
 pub(crate) static STATUS_FLAGS: [Flag; 1] = [Flag::new(
     "release",
@@ -76,7 +83,13 @@ pub(crate) fn hashkv(call: &Call) -> Result<(), Failure> {
     let mut hashes = Vec::new();
     let mut failure = None;
     for endpoint in endpoints(call)? {
-        match call.outcome(call.client_at(&endpoint)?.hash_kv(call.flags.int("rev")))? {
+        let (client, revision) = (call.client_at(&endpoint)?, call.flags.int("rev"));
+        let hashed = if call.flags.bool("cached") {
+            call.outcome(client.cached_hash(revision))
+        } else {
+            call.outcome(client.hash_kv(revision))
+        };
+        match hashed? {
             Ok(hash) => hashes.push((endpoint, hash)),
             Err(error) => {
                 eprintln!("Failed to get the hash of endpoint {endpoint} ({error})");

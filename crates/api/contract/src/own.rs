@@ -69,10 +69,12 @@ traits! {
         ConfigSet config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
     }
 
-    /// `etcdd.history.v1.History`: the times of revisions.
+    /// `etcdd.history.v1.History`: the times and hashes of revisions.
     History {
         /// Returns the member's map from time to revision.
         HistoryTimes revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
+        /// Like `HashKV`, but reads only what has changed since the previous call.
+        HistoryCachedHash cached_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
 
     /// `etcdd.limits.v1.Limits`: quotas of prefixes, and limits of users.

@@ -175,6 +175,7 @@ impl Routes {
             OwnMethod::ConfigGet => call!(autopilot.config_get),
             OwnMethod::ConfigSet => call!(autopilot.config_set),
             OwnMethod::LimitsChange => call!(limits.limits_change),
+            OwnMethod::HistoryCachedHash => call!(history.cached_hash),
             OwnMethod::HistoryTimes => call!(history.revision_times),
             OwnMethod::LimitsList => call!(limits.limits_list),
             OwnMethod::MigrateFinish => call!(migrate.migrate_finish),

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::history;
 use crate::manifest::{BackupKind, Chain, Encryption, Extension, Manifest};
 use crate::pending::PendingFile;
-use crate::source::{Contents, Source};
+use crate::source::{Contents, HashInput, Source};
 use crate::store::Store;
 
 /// A chain ends when its changes exceed its snapshot, because a restored database contains all of
@@ -158,7 +158,13 @@ impl Predecessor<'_> {
         download: impl AsyncFnOnce() -> Result<Input, Error>,
     ) -> Result<BackupPlan, Error> {
         let Self { store, catalog, source, options, previous } = *self;
-        let (attempt, mut data) = (self.attempt().await?, source.compare(previous).await?);
+        let (attempt, is_broken) = (self.attempt().await?, self.is_broken().await?);
+        let next_kind = self.next_kind();
+        let is_incremental = next_kind == BackupKind::Changes
+            && !is_broken
+            && attempt.decide(Continuity::Continues) == Succession::Continue;
+        let input = if is_incremental { HashInput::Cached } else { HashInput::Stored };
+        let mut data = source.compare(previous, input).await?;
         let mut doubt = Error::new(format!(
             "backup {} is encrypted, and the cluster has compacted since",
             previous.number
@@ -179,10 +185,10 @@ impl Predecessor<'_> {
         }
         let mut displaced = previous.extension.provenance.displaced.clone();
         let (kind, uncompared) = match attempt.decide(data) {
-            Succession::Continue | Succession::NewChain if self.is_broken().await? => {
+            Succession::Continue | Succession::NewChain if is_broken => {
                 (BackupKind::ChainIncomplete, None)
             }
-            Succession::Continue if !compares_keys => (self.next_kind(), None),
+            Succession::Continue if !compares_keys => (next_kind, None),
             Succession::Continue | Succession::NewChain => (BackupKind::Compacted, None),
             Succession::Unproven if data == Continuity::Unknown => {
                 (BackupKind::Compacted, Some(doubt))

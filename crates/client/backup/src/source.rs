@@ -45,6 +45,15 @@ pub(crate) struct Source {
     pub(crate) facts: BackupFactsResponse,
 }
 
+/// From what a member computes a hash.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HashInput {
+    /// All stored data. A full backup needs this, because it copies that data.
+    Stored,
+    /// The previous hash, and the changes since then.
+    Cached,
+}
+
 /// What a data file contains. [`Manifest`] describes the fields.
 pub(crate) struct Contents {
     pub(crate) time: Timestamp,
@@ -137,7 +146,11 @@ impl Source {
     }
 
     /// Whether the member's data continues a backup.
-    pub(crate) async fn compare(&self, backup: &Manifest) -> Result<Continuity, Error> {
+    pub(crate) async fn compare(
+        &self,
+        backup: &Manifest,
+        input: HashInput,
+    ) -> Result<Continuity, Error> {
         if self.origin.cluster_id != backup.origin.cluster_id
             || self.origin.raft_index < backup.origin.raft_index
             || self.revision < backup.revision
@@ -145,7 +158,7 @@ impl Source {
         {
             return Ok(Continuity::Differs);
         }
-        let Some(now) = unless_compacted(self.hash(backup.revision).await)? else {
+        let Some(now) = unless_compacted(self.hash(backup.revision, input).await)? else {
             return Ok(Continuity::Unknown);
         };
         // Hashes are comparable only if the same revisions are compacted.
@@ -207,7 +220,7 @@ impl Source {
         // For its compacted revision, a member returns the hash from before the compaction. It
         // computes a new hash if it is asked for the newest revision.
         let asked = if revision == compacted { 0 } else { revision };
-        let mut hash = unless_compacted(self.hash(asked).await)?
+        let mut hash = unless_compacted(self.hash(asked, HashInput::Stored).await)?
             .filter(|hash| hash.hash_revision == revision && hash.compact_revision >= compacted);
         if let Some(answer) = &hash
             && self.may_be_of_compaction(answer).await?
@@ -230,7 +243,7 @@ impl Source {
         file: &PendingFile,
         previous: &Manifest,
     ) -> Result<Option<Contents>, Error> {
-        let hash = self.hash(0).await?;
+        let hash = self.hash(0, HashInput::Cached).await?;
         let (revision, time) = (hash.hash_revision, Timestamp::now());
         let leases = self.leases().await?;
         let mut output = Output::new(file)?;
@@ -339,9 +352,13 @@ impl Source {
         Ok(before >= hash.compact_revision.max(1) && self.is_compacted(before).await?)
     }
 
-    /// This request has no timeout, because the member reads its whole database.
-    async fn hash(&self, revision: i64) -> Result<HashKvResponse, client::Error> {
-        let mut answer = self.client.with_timeout(None).hash_kv(revision).await?;
+    /// This request has no timeout, because the member may read its whole database.
+    async fn hash(&self, revision: i64, input: HashInput) -> Result<HashKvResponse, client::Error> {
+        let client = self.client.with_timeout(None);
+        let mut answer = match input {
+            HashInput::Stored => client.hash_kv(revision).await?,
+            HashInput::Cached => client.cached_hash(revision).await?,
+        };
         // Before 3.6, etcd does not set this field.
         if answer.hash_revision == 0 {
             let newest = answer.header.unwrap_or_default().revision;

@@ -1,5 +1,6 @@
-//! The call of the `History` service.
+//! The calls of the `History` service.
 
+use proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use proto::historypb::{TimesRequest, TimesResponse};
 
 use crate::call::send;
@@ -7,6 +8,22 @@ use crate::client::Client;
 use crate::error::Error;
 
 impl Client {
+    /// Like [`hash_kv`](Self::hash_kv), but the member reads only what has changed since the
+    /// previous such call, so this does not detect corruption. etcd, and etcdd up to 0.1.3, read
+    /// everything.
+    ///
+    /// # Errors
+    ///
+    /// As [`hash_kv`](Self::hash_kv).
+    pub async fn cached_hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
+        match self.call(HashKvRequest { revision }, send!(history.cached_hash)).await {
+            Err(Error::Refused { code: tonic::Code::Unimplemented, .. }) => {
+                self.hash_kv(revision).await
+            }
+            response => response,
+        }
+    }
+
     /// A member's map from time to revision. etcd, and etcdd up to 0.1.3, have none.
     ///
     /// # Errors

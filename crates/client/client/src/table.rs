@@ -177,6 +177,7 @@ calls! {
     }
     history: History {
         unary HistoryTimes revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
+        unary HistoryCachedHash cached_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
     limits: Limits {
         unary LimitsList limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;

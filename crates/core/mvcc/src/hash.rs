@@ -1,13 +1,16 @@
 //! etcd's hash of the keyspace, which is used to compare members.
 
+mod cache;
+
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::ops::{Bound, ControlFlow};
+use core::ops::{Bound, ControlFlow, Range};
 
-use backend::{Bounds, Direction, Fault, Projection, Step};
+use backend::{Direction, Fault, Projection, Step};
 use units::Revision;
 
-use crate::crc::Crc32c;
+pub use self::cache::HashCache;
+use crate::crc::{Crc32c, CrcSuffix};
 use crate::interval::Interval;
 use crate::reader::{Reader, Refused, Walk};
 use crate::record::Meta;
@@ -126,10 +129,8 @@ impl Reader<'_> {
     ) -> Result<Result<Hash, Refused>, Fault> {
         let (revision, compacted) = match scope {
             HashScope::Revision(asked) if asked.0 < 0 => {
-                let mut crc = Crc32c::new();
-                crc.update(SEED);
                 let compacted = self.store.compacted;
-                return Ok(Ok(Hash { hash: crc.finish(), compacted, revision: asked }));
+                return Ok(Ok(Hash { hash: hash_of([]), compacted, revision: asked }));
             }
             HashScope::Revision(asked) => match self.resolve(asked) {
                 Ok(revision) => (revision, self.store.compacted),
@@ -149,80 +150,75 @@ impl Reader<'_> {
         // leaves. Here the result is the same even before the compaction has finished, so that the
         // hash does not depend on its progress.
         let by = if keeps { revision } else { compacted.max(Revision(0)) };
-        let mut crc = Crc32c::new();
-        crc.update(SEED);
-        let mut next = Some(RevisionKey::default());
-        while let Some(first) = next {
-            let superseded;
-            (superseded, next) = self.superseded_from(first, by, compacted)?;
-            let last = RevisionKey::last(revision);
-            let end = next.map_or(Bound::Included(last), Bound::Excluded).map(|end| end.encode());
-            let start = first.encode();
-            let bounds = (Bound::Included(&start[..]), end.as_ref().map(|end| &end[..]));
-            self.hash_versions(bounds, superseded, compacted, &mut crc)?;
+        // The pass that finds the superseded versions also hashes those above the compacted
+        // revision, which all count. So each version is usually read once.
+        let (mut older, mut newer) = (VersionHasher::default(), VersionHasher::default());
+        let mut superseded = Superseded::new(RevisionKey::default(), compacted);
+        self.each_linking_version(compacted, revision, |at, version| {
+            if at.main <= by {
+                superseded.add(version);
+            }
+            if at.main > compacted {
+                newer.add(at, version);
+            }
+        })?;
+        loop {
+            let (first, left_out) = (superseded.first, superseded.left_out);
+            let end = left_out.unwrap_or(RevisionKey::first(compacted.next()));
+            let sorted = superseded.into_sorted();
+            self.each_hashed(first..end, &sorted, compacted, |at, it| older.add(at, it))?;
+            let Some(first) = left_out else { break };
+            superseded = Superseded::new(first, compacted);
+            self.each_linking_version(compacted, by, |_, version| superseded.add(version))?;
         }
-        Ok(Ok(Hash { hash: crc.finish(), compacted, revision }))
+        Ok(Ok(Hash { hash: hash_of([older.finish(), newer.finish()]), compacted, revision }))
     }
 
-    /// Hashes the versions within the bounds. `superseded` is sorted.
-    fn hash_versions(
+    /// Visits the versions of a range that a hash covers. `superseded` is sorted.
+    fn each_hashed(
         &self,
-        bounds: Bounds<'_>,
-        superseded: Vec<RevisionKey>,
+        range: Range<RevisionKey>,
+        superseded: &[RevisionKey],
         compacted: Revision,
-        crc: &mut Crc32c,
+        mut visit: impl FnMut(RevisionKey, Version<'_>),
     ) -> Result<(), Fault> {
-        let mut superseded = superseded.into_iter().peekable();
-        let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
-            let at = revision_key(key)?;
-            let version = Version::read(value)?;
-            while superseded.next_if(|one| *one < at).is_some() {}
-            let kept = !version.tombstone && superseded.peek() != Some(&at);
-            let dropped = at.main <= compacted && !kept;
+        let skipped = superseded.partition_point(|at| *at < range.start);
+        let mut superseded = superseded[skipped..].iter().peekable();
+        self.each_version(range, |at, version| {
+            while superseded.next_if(|one| **one < at).is_some() {}
             // etcd's hash leaves out the tombstones at the compacted revision, although its
             // compaction keeps them.
-            if !(dropped || version.tombstone && at.main == compacted) {
-                let (etcd_key, length) = at.etcd_key(version.tombstone);
-                crc.update(&etcd_key[..length]);
-                crc.update(version.record());
+            if at.main > compacted || !version.tombstone && superseded.peek() != Some(&&at) {
+                visit(at, version);
             }
-            Ok(Step::Next)
         })
     }
 
-    /// The versions from `first` up to `compacted` that were superseded up to `revision`, sorted.
-    /// If there are too many, also returns the first one that is left out. Versions that an older
-    /// compaction removed are not searched for.
-    fn superseded_from(
+    /// Visits the versions up to `last` whose predecessors no finished compaction has removed.
+    fn each_linking_version(
         &self,
-        first: RevisionKey,
-        revision: Revision,
         compacted: Revision,
-    ) -> Result<(Vec<RevisionKey>, Option<RevisionKey>), Fault> {
-        let (mut superseded, mut left_out) = (Vec::new(), None);
-        let (start, end) = (
-            RevisionKey::first(self.store.finished.min(compacted).next()).encode(),
-            RevisionKey::last(revision).encode(),
-        );
-        let bounds = if self.store.finished.min(compacted).0 < 0 {
-            (Bound::Unbounded, Bound::Included(&end[..]))
-        } else {
-            (Bound::Included(&start[..]), Bound::Included(&end[..]))
-        };
+        last: Revision,
+        visit: impl FnMut(RevisionKey, Version<'_>),
+    ) -> Result<(), Fault> {
+        self.each_version(between(self.store.finished.min(compacted), last), visit)
+    }
+
+    fn each_version(
+        &self,
+        range: Range<RevisionKey>,
+        mut visit: impl FnMut(RevisionKey, Version<'_>),
+    ) -> Result<(), Fault> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        let (start, end) = (range.start.encode(), range.end.encode());
+        let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
         let how = (Direction::Ascending, Projection::Records);
-        scan(self.view, REVISIONS, bounds, how, &mut |_, value| {
-            let previous = Version::read(value)?.previous;
-            let is_within = |at: &RevisionKey| *at >= first && left_out.is_none_or(|end| *at < end);
-            superseded.extend(previous.filter(|at| at.main <= compacted).filter(is_within));
-            if superseded.len() == 2 * SUPERSEDED_MAX {
-                left_out = Some(*superseded.select_nth_unstable(SUPERSEDED_MAX).1);
-                superseded.truncate(SUPERSEDED_MAX);
-            }
+        scan(self.view, REVISIONS, bounds, how, &mut |key, value| {
+            visit(revision_key(key)?, Version::read(value)?);
             Ok(Step::Next)
-        })?;
-        superseded.sort_unstable();
-        Ok((superseded, left_out))
+        })
     }
 
     fn lives_any(&self, at: Revision) -> Result<bool, Fault> {
@@ -243,6 +239,69 @@ impl Reader<'_> {
         })?;
         Ok(any)
     }
+}
+
+/// Collects the versions from `first` up to `compacted` that later ones have superseded.
+struct Superseded {
+    first: RevisionKey,
+    compacted: Revision,
+    versions: Vec<RevisionKey>,
+    /// The first one that is left out, if there are too many.
+    left_out: Option<RevisionKey>,
+}
+
+impl Superseded {
+    fn new(first: RevisionKey, compacted: Revision) -> Self {
+        Self { first, compacted, versions: Vec::new(), left_out: None }
+    }
+
+    /// Adds the predecessor of a version.
+    fn add(&mut self, version: Version<'_>) {
+        let end = self.left_out.unwrap_or(RevisionKey::first(self.compacted.next()));
+        self.versions.extend(version.previous.filter(|at| (self.first..end).contains(at)));
+        if self.versions.len() == 2 * SUPERSEDED_MAX {
+            self.left_out = Some(*self.versions.select_nth_unstable(SUPERSEDED_MAX).1);
+            self.versions.truncate(SUPERSEDED_MAX);
+        }
+    }
+
+    fn into_sorted(mut self) -> Vec<RevisionKey> {
+        self.versions.sort_unstable();
+        self.versions
+    }
+}
+
+/// Hashes consecutive versions as etcd's database file stores them.
+#[derive(Default)]
+struct VersionHasher {
+    crc: Crc32c,
+    bytes: u64,
+}
+
+impl VersionHasher {
+    fn add(&mut self, at: RevisionKey, version: Version<'_>) {
+        let (etcd_key, length) = at.etcd_key(version.tombstone);
+        self.crc.update(&etcd_key[..length]);
+        self.crc.update(version.record());
+        self.bytes += (length + version.record().len()) as u64;
+    }
+
+    fn finish(self) -> CrcSuffix {
+        self.crc.suffix(self.bytes)
+    }
+}
+
+/// The hash of a keyspace that consists of these ranges of versions.
+fn hash_of(ranges: impl IntoIterator<Item = CrcSuffix>) -> u32 {
+    let mut crc = Crc32c::new();
+    crc.update(SEED);
+    ranges.into_iter().for_each(|range| crc.append(range));
+    crc.finish()
+}
+
+/// The versions above one revision, up to and including another.
+fn between(after: Revision, last: Revision) -> Range<RevisionKey> {
+    RevisionKey::first(after.next())..RevisionKey::first(last.next())
 }
 
 fn revision_key(key: &[u8]) -> Result<RevisionKey, Fault> {

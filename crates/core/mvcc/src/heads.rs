@@ -4,7 +4,8 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::hint::black_box;
 
-use crate::crc::Crc32c;
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::tables::Head;
 
 /// The most buckets, a power of two. They are few in tests, so that evictions are common there.
@@ -46,7 +47,7 @@ pub struct Heads {
 
 #[derive(Debug)]
 struct Known {
-    /// A checksum of the key, so that most comparisons with other keys of the bucket are cheap.
+    /// A hash of the key, so that most comparisons with other keys of the bucket are cheap.
     tag: u32,
     key: Box<[u8]>,
     head: Head,
@@ -107,6 +108,10 @@ impl Heads {
         }
         let known = Known { tag, key: key.into(), head };
         if bucket.len() < BUCKET_HEADS_MAX {
+            // Doubling would exceed the size of a full bucket.
+            if !bucket.is_empty() && bucket.len() == bucket.capacity() {
+                bucket.reserve_exact(BUCKET_HEADS_MAX - bucket.len());
+            }
             bucket.push(known);
             return;
         }
@@ -132,9 +137,7 @@ impl Heads {
 
     /// The key's bucket, and its tag there.
     fn place(&self, key: &[u8]) -> (usize, u32) {
-        let mut crc = Crc32c::new();
-        crc.update(key);
-        let tag = crc.finish();
+        let tag = (xxh3_64(key) >> 32) as u32;
         (tag as usize & ((BUCKETS - 1) >> self.halvings), tag)
     }
 }

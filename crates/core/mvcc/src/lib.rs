@@ -73,7 +73,7 @@ pub use crc::Crc32c;
 pub use database::{Inserted, Stored};
 pub use folded::Unfolded;
 pub use group::{Group, Operations, change_memory};
-pub use hash::{Hash, HashScope};
+pub use hash::{Hash, HashCache, HashScope};
 pub use heads::Heads;
 pub use interval::Interval;
 pub use overlay::Overlay;

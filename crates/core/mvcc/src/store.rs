@@ -51,6 +51,8 @@ pub struct Store {
     pub(crate) has_long_keys: bool,
     pub(crate) fences: Fences,
     pub(crate) lately: Lately,
+    /// Shared by all states that follow from one [`open`](Self::open), and so have one history.
+    pub(crate) origin: Arc<()>,
 }
 
 impl Store {
@@ -80,6 +82,7 @@ impl Store {
             has_long_keys,
             fences,
             lately,
+            origin: Arc::default(),
         };
         store.size = size::open(view, &store)?;
         Ok(store)

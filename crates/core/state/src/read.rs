@@ -5,7 +5,7 @@ use core::mem;
 
 use backend::{Fault, Step};
 use bytes::Bytes;
-use mvcc::{Crc32c, HashScope, Interval, Reader, Usage};
+use mvcc::{Crc32c, HashCache, HashScope, Interval, Reader, Usage};
 use proto::V2_PROBE_REVISION;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{HashKvResponse, RangeRequest, TxnRequest};
@@ -168,6 +168,23 @@ pub fn hash_kv(
         return former_hash_kv(published, revision);
     }
     Ok(hashed(published, published.snapshot.reader().hash(HashScope::Revision(revision))?))
+}
+
+/// Like [`hash_kv`], but reads only what has changed since the previous call with this cache.
+///
+/// # Errors
+///
+/// As [`hash_kv`].
+pub fn cached_hash_kv(
+    published: &Published,
+    revision: Revision,
+    cache: &mut HashCache,
+) -> Result<Result<HashKvResponse, Refusal>, Fault> {
+    // The cache declines the revisions at which the rules of older releases differ.
+    match cache.hash(&published.snapshot.reader(), revision)? {
+        Some(hash) => Ok(hashed(published, Ok(hash))),
+        None => hash_kv(published, revision),
+    }
 }
 
 /// Like [`hash_kv`], by the rules of releases up to 0.1.2. Members use these rules for the checks

@@ -480,6 +480,8 @@ own_calls! {
     History {
         HistoryTimes any Identity history:
             revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
+        HistoryCachedHash voter Root maintenance:
+            cached_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
     Limits {
         LimitsList voter Root actions.limits:

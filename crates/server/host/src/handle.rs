@@ -483,6 +483,16 @@ impl Handle {
         self.0.answers.hash(of, revision).await
     }
 
+    /// Like [`hash`](Self::hash) for this member, but reads only what has changed since the
+    /// previous call. It therefore does not detect corruption.
+    ///
+    /// # Errors
+    ///
+    /// When the member cannot read the revision.
+    pub async fn cached_hash(&self, revision: Revision) -> Result<KeyspaceHash, Error> {
+        self.0.answers.cached_hash(revision).await
+    }
+
     /// The version of etcd that a member implements; `None` if it does not answer.
     pub async fn version(&self, of: NodeId) -> Option<Version> {
         if of == self.identity().node {

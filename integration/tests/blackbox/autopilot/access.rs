@@ -31,6 +31,7 @@ const RPCS: &str = "
     autopilot.v1.Ca/Status                   raA    ra
     autopilot.v1.Config/Get                  raA    ra
     autopilot.v1.Config/Set                  raA    ra
+    history.v1.History/CachedHash            raA    raun
     history.v1.History/Times                 raunAU raun
     inspect.v1.Inspect/Top                   raA    raun
     inspect.v1.Inspect/Usage                 raA    raun

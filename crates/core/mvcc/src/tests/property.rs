@@ -7,8 +7,10 @@ use units::Revision;
 
 use super::model::{Dice, Model, within};
 use super::world::{SMALL, World, decode, interval};
-use crate::tables::{HEADS, Head};
-use crate::{Budget, Compaction, EventKind, Hash, HashScope, Interval, Snapshot};
+use crate::tables::{HEADS, Head, REVISIONS};
+use crate::{
+    Budget, Compaction, EventKind, Hash, HashCache, HashScope, Interval, RevisionKey, Snapshot,
+};
 
 #[test]
 fn every_history_reads_as_a_list_of_maps() {
@@ -20,6 +22,49 @@ fn every_history_reads_as_a_list_of_maps() {
             check(&mut dice, &world, &model);
         }
     }
+}
+
+#[test]
+fn a_cached_hash_equals_the_hash_of_the_stored_data() {
+    let (mut cache, mut hits, mut misses) = (HashCache::default(), 0, 0);
+    for seed in 0..60 {
+        let mut dice = Dice::new(seed);
+        let (mut world, mut model) = (World::new(), Model::new());
+        for _ in 0..60 {
+            for _ in 0..=dice.roll(2) {
+                step(&mut dice, &mut world, &mut model);
+            }
+            let reader = world.snapshot.reader();
+            let at = Revision(model.revision() - dice.roll(3).cast_signed());
+            match cache.hash(&reader, at).expect("no faults") {
+                Some(hash) => {
+                    assert_eq!(reader.hash(HashScope::Revision(at)), Ok(Ok(hash)), "seed {seed}");
+                    hits += 1;
+                }
+                None => misses += 1,
+            }
+        }
+    }
+    assert!(hits > misses && misses > 0, "{hits} hits and {misses} misses");
+}
+
+#[test]
+fn only_a_cached_hash_skips_old_versions_and_only_until_the_store_is_reopened() {
+    let (mut world, mut cache) = (World::new(), HashCache::default());
+    let mut hashes = |world: &World| {
+        let (reader, at) = (world.snapshot.reader(), Revision(20));
+        let stored = reader.hash(HashScope::Revision(at)).expect("no faults").ok();
+        (cache.hash(&reader, at).expect("no faults"), stored)
+    };
+    world.put_each("key", &["value"; 20]);
+    let (before, _) = hashes(&world);
+    let mut group = world.group();
+    group.overlay.delete(REVISIONS, RevisionKey::first(Revision(2)).encode().to_vec());
+    world.commit(group);
+    let (cached, stored) = hashes(&world);
+    assert!(cached == before && stored != before);
+    world.snapshot = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
+    assert_eq!(hashes(&world), (stored, stored));
 }
 
 fn step(dice: &mut Dice, world: &mut World, model: &mut Model) {
@@ -223,7 +268,7 @@ fn expected_after(model: &Model, to: i64) -> Vec<(i64, u32)> {
 fn physical(world: &World) -> Vec<(i64, u32)> {
     let mut all = Vec::new();
     scan_all(world.snapshot.view().as_ref(), crate::tables::REVISIONS, &mut |key| {
-        let at = crate::RevisionKey::decode(key).expect("a key is a revision");
+        let at = RevisionKey::decode(key).expect("a key is a revision");
         all.push((at.main.0, at.sub));
     });
     all

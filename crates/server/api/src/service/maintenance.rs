@@ -153,13 +153,28 @@ impl Maintenance {
         _: &Caller,
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
-        let revision = Revision(request.revision);
-        let this = self.shared.handle.identity().node;
-        let (turn, handle) = (self.hash_turn().await?, self.shared.handle.clone());
+        let (handle, revision) = (self.shared.handle.clone(), Revision(request.revision));
+        self.hash_response(async move { handle.hash(handle.identity().node, revision).await }).await
+    }
+
+    pub(crate) async fn cached_hash(
+        &self,
+        _: &Caller,
+        request: HashKvRequest,
+    ) -> Result<HashKvResponse, Status> {
+        let (handle, revision) = (self.shared.handle.clone(), Revision(request.revision));
+        self.hash_response(async move { handle.cached_hash(revision).await }).await
+    }
+
+    async fn hash_response(
+        &self,
+        hash: impl Future<Output = Result<host::KeyspaceHash, host::Error>> + Send + 'static,
+    ) -> Result<HashKvResponse, Status> {
+        let turn = self.hash_turn().await?;
         // The read continues if the call is cancelled, so a task keeps its turn.
         let hashed = tokio::spawn(async move {
             let _turn = turn;
-            handle.hash(this, revision).await
+            hash.await
         });
         let hashed = hashed.await.map_err(|_| error::stopped())?.map_err(error::of_read)?;
         let revision = hashed.newest.0;

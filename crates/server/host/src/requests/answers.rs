@@ -5,12 +5,14 @@ use std::time::Instant;
 
 use hosting::Ids;
 use journal::FaultKind;
+use mvcc::HashCache;
 use node::Ticket;
 use proto::autopilotpb::EventList;
 use proto::upgradepb::StatusResponse;
 use state::Level;
 use state::open::ClusterTransition;
-use state::read::hash_kv;
+use state::read::{cached_hash_kv, hash_kv};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use units::{LeaseId, NodeId, Revision};
 use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, Question};
 use upkeep::{Event, QuestionId, UpgradeAction};
@@ -35,6 +37,7 @@ pub(crate) struct Answers {
     pub(crate) queues: Arc<Queues>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) hashes: Arc<CompactionHashes>,
+    pub(crate) hash_cache: Arc<Mutex<HashCache>>,
     pub(crate) reads: Arc<Reads>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) members: Arc<MemberChanges>,
@@ -120,6 +123,21 @@ impl Answers {
 
     /// A hash of this member's keyspace at the revision; 0 is the newest.
     async fn hashed(&self, revision: Revision) -> Result<Hashed, Error> {
+        self.hashed_with(revision, None).await
+    }
+
+    /// The same hash, from the previous one of this function and the changes since then.
+    pub(crate) async fn cached_hash(&self, revision: Revision) -> Result<KeyspaceHash, Error> {
+        // The state is taken after the lock, so the cache never sees an older one than before.
+        let cache = Arc::clone(&self.hash_cache).lock_owned().await;
+        self.hashed_with(revision, Some(cache)).await.map(KeyspaceHash::of)
+    }
+
+    async fn hashed_with(
+        &self,
+        revision: Revision,
+        cache: Option<OwnedMutexGuard<HashCache>>,
+    ) -> Result<Hashed, Error> {
         // A leader that runs etcd would raise the alarm CORRUPT.
         if self.latest.is_out_of_service() {
             return Err(Error::Unhealthy);
@@ -130,7 +148,10 @@ impl Answers {
         }
         let began = Instant::now();
         let pace = Arc::clone(&self.hashes.pace);
-        let hashed = self.reads.read(move |state| hash_kv(&pace.awaited_state(state), revision));
+        let hashed = self.reads.read(move |state| match cache {
+            Some(mut cache) => cached_hash_kv(&pace.awaited_state(state), revision, &mut cache),
+            None => hash_kv(&pace.awaited_state(state), revision),
+        });
         let hashed = hashed.await??;
         self.metrics.hash_kv.took(began.elapsed());
         Ok(hashed.into())

@@ -252,6 +252,7 @@ impl Foundation {
             self: [ids, latest, metrics, queues],
             effects: [hashes, peers, reads];
             leases,
+            hash_cache: Arc::default(),
             members: Arc::clone(&members)
         });
         let upkeep = wire!(UpkeepTasks {
