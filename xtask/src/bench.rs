@@ -22,6 +22,8 @@ pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
     snapshot …: save and restore a large database; \
     targets …: the goals for speed; neighbours …: a quiet client beside greedy ones; \
     rollback …: restore many deleted keys; audit …: the cost of the audit log; \
+    commands …: etcdctl and etcdutl against etcd's; scaling …: costs at two sizes of the store; \
+    apiserver …: a real kube-apiserver; \
     journal …: etcdd on PostgreSQL beside kine; \
     profile [put|get]: instructions by function; counts …: the work of each request; \
     budgets [--record]: check that work; threads …: CPU time by thread; small …: idle clusters; \
@@ -32,7 +34,7 @@ bench versus|matrix|growth|checks|failover|proxy [--help] [OPTION]…
        cargo xtask bench snapshot|targets|neighbours|journal|rollback|audit [--help] [OPTION]…
        cargo xtask bench kubernetes [--dev] [--help] [OPTION]…
        cargo xtask bench profile [put|get|serializable-get|txn|…]
-       cargo xtask bench counts|budgets|threads|small [--help] [OPTION]…
+       cargo xtask bench counts|budgets|threads|small|commands|scaling|apiserver [--help] [OPTION]…
        cargo xtask bench section [NAME [OPTION]…]";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
@@ -44,9 +46,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         // Our `etcdctl` is needed to add members with `quic` URLs, which etcd's `etcdctl` rejects.
         "matrix" => (&["etcdd", "etcdd-etcdctl"], Some("bench/matrix")),
         "kubernetes" => (&["etcdd"], Some("bench/kubernetes")),
-        "snapshot" | "rollback" | "audit" | "checks" | "targets" | "section" => {
-            (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None)
-        }
+        "apiserver" | "commands" | "scaling" | "snapshot" | "rollback" | "audit" | "checks"
+        | "targets" | "section" => (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None),
         "proxy" | "neighbours" | "journal" | "counts" | "budgets" | "threads" | "small" => {
             (&["etcdd"], None)
         }

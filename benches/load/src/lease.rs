@@ -13,13 +13,13 @@ use crate::pool::Pool;
 use crate::wire::{Broken, Event, StreamId, Streams, framed};
 
 pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
-const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// Longer than any run, so that no lease expires.
 const TTL_SECONDS: i64 = 3_600;
 
 /// The ID of the first lease. The others follow.
-const FIRST_ID: i64 = 1_000_000;
+pub(crate) const FIRST_ID: i64 = 1_000_000;
 
 /// How many grants wait for a response at the same time.
 const GRANTS: usize = 100;

@@ -10,7 +10,8 @@
 //! clients delay a quiet one. [`journal`] compares etcdd on PostgreSQL with kine. [`training`]
 //! shows the compiler which code is used most. [`counts`] counts the work of a request, [`threads`]
 //! divides it among threads, and [`small`] measures clusters that are almost idle. [`section`]
-//! writes results into the documentation.
+//! writes results into the documentation. [`commands`] times the tools against etcd's, [`scaling`]
+//! compares two sizes of the store, and [`apiserver`] measures a real kube-apiserver.
 //!
 //! ```text
 //!   a benchmark ──► Runner ──► Report       turns and rounds; medians, ranges, ratios, targets
@@ -37,8 +38,10 @@
 //! returns an error if the benchmark cannot run, and lists failed measurements in the report. The
 //! module `wire` explains how requests are sent at a low cost.
 
+pub mod apiserver;
 pub mod checks;
 mod closed;
+pub mod commands;
 pub mod counts;
 pub mod failover;
 mod figure;
@@ -63,8 +66,11 @@ pub mod proxy;
 mod report;
 mod request;
 mod runner;
+pub mod scaling;
 pub mod section;
+mod secured;
 mod setting;
+mod shell;
 mod side;
 pub mod single;
 pub mod small;

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use load::{
-    checks, counts, failover, growth, journal, kubernetes, matrix, neighbours, proxy, section,
-    single, small, snapshot, targets, threads, training, undo, versus,
+    apiserver, checks, commands, counts, failover, growth, journal, kubernetes, matrix, neighbours,
+    proxy, scaling, section, single, small, snapshot, targets, threads, training, undo, versus,
 };
 use mimalloc::MiMalloc;
 
@@ -33,6 +33,9 @@ enum Command {
     Failover(failover::Failover),
     Snapshot(snapshot::Snapshot),
     Checks(checks::Checks),
+    Commands(commands::Commands),
+    Scaling(scaling::Scaling),
+    Apiserver(apiserver::Apiserver),
     Rollback(undo::Rollback),
     Audit(undo::Audit),
     Proxy(proxy::Proxy),
@@ -60,6 +63,9 @@ fn main() -> ExitCode {
         Command::Failover(command) => command.run(),
         Command::Snapshot(command) => command.run(),
         Command::Checks(command) => command.run(),
+        Command::Commands(command) => command.run(),
+        Command::Scaling(command) => command.run(),
+        Command::Apiserver(command) => command.run(),
         Command::Rollback(command) => command.run(),
         Command::Audit(command) => command.run(),
         Command::Proxy(command) => command.run(),

@@ -131,6 +131,12 @@ impl ThreadUsage {
         Ok(())
     }
 
+    /// The CPU time from the start until now, in milliseconds.
+    pub(crate) fn cpu_ms(mut self) -> io::Result<f64> {
+        self.sample()?;
+        Ok(self.total().cpu_seconds * 1e3)
+    }
+
     pub(crate) fn total(&self) -> ThreadWork {
         ThreadWork {
             cpu_seconds: self.by_name.values().map(|work| work.cpu_seconds).sum(),

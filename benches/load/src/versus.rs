@@ -399,6 +399,11 @@ impl StageRun<'_> {
             note(self.runner, &name, "disk MiB", files as f64 / MIB);
             let of_engines = format!("engine's files with {name}");
             note(self.runner, &of_engines, "disk MiB", engines as f64 / MIB);
+            // A restart must follow the writes at once, so that it has entries to apply.
+            if !self.plan.has(Trial::Restart) {
+                thread::sleep(IDLE);
+                self.note_memory(&format!("{name}, {IDLE:?} later"))?;
+            }
         }
         if self.plan.has(Trial::Restart) {
             self.restart(&format!("restart with {name}"))?;

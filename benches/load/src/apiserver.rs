@@ -1,0 +1,175 @@
+//! Measures a real kube-apiserver on one member of each server, with mTLS.
+
+use std::ops::Range;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{iter, thread};
+
+use clap::Args;
+use fastrand::Rng;
+use integration::{PATIENCE, Process, Tools, eventually, free_address};
+use serde_json::{Value, json};
+use tls::Connector;
+
+use crate::figure::{Figure, Goal};
+use crate::histogram::Histogram;
+use crate::options::within;
+use crate::report::Report;
+use crate::runner::Runner;
+use crate::secured::{HttpsClient, SecuredMember};
+use crate::side::{ETCD, Side, Tested, names, pids};
+use crate::usage::{MIB, Usage, peak_resident};
+use crate::wire::Broken;
+
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+/// The data of each ConfigMap. With its metadata, it is about as large as a small Pod.
+const DATA_BYTES: usize = 2_000;
+
+/// The clients that create the objects.
+const WRITERS: usize = 16;
+
+/// The objects that a single client creates at the end.
+const SINGLE_WRITES: usize = 2_000;
+
+/// `DIR` stands for the directory of the certificates. No other component runs, so the API server
+/// publishes no endpoints.
+const FLAGS: &str = "--etcd-cafile=DIR/ca.pem --etcd-certfile=DIR/root.pem \
+    --etcd-keyfile=DIR/root-key.pem --client-ca-file=DIR/ca.pem --tls-cert-file=DIR/root.pem \
+    --tls-private-key-file=DIR/root-key.pem --service-account-key-file=DIR/root.pem \
+    --service-account-signing-key-file=DIR/root-key.pem --service-account-issuer=https://localhost \
+    --service-cluster-ip-range=10.96.0.0/16 --endpoint-reconciler-type=none";
+
+/// Creates and lists ConfigMaps through a real kube-apiserver, on etcd and on etcdd.
+///
+/// `integration/setup kubernetes` installs the API server.
+#[derive(Args, Debug)]
+pub struct Apiserver {
+    #[command(flatten)]
+    tested: Tested,
+    /// The number of ConfigMaps.
+    #[arg(long, default_value_t = 50_000, value_parser = within(2 * SINGLE_WRITES as u64..))]
+    objects: usize,
+    /// The runs of each server.
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+}
+
+/// The client side of a running kube-apiserver.
+struct ApiEndpoint {
+    url: String,
+    connector: Connector,
+}
+
+impl Apiserver {
+    /// Runs the benchmark, and prints its report. Returns whether all objects were listed.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let sides = self.tested.after([ETCD])?;
+        let settings = format!("{} ConfigMaps", self.objects);
+        let mut runner = Runner::new(Report::new(names(&sides), &settings));
+        runner.turns("apiserver", &sides, self.rounds, |runner, side| self.measure(runner, side));
+        Ok(runner.finish())
+    }
+
+    fn measure(&self, runner: &mut Runner, side: &Side) -> Result<(), Broken> {
+        let mut member = SecuredMember::start(side)?;
+        let pid = pids(&mut member.cluster)[0];
+        let seconds = |time: Duration| [Figure("seconds", time.as_secs_f64(), Goal::Cost)];
+
+        let (process, api) = ApiEndpoint::start(&member, &[]);
+        let bulk = self.objects - SINGLE_WRITES;
+        let latencies = Figure::latencies(&api.create(0..bulk, WRITERS)?);
+        runner.add(&format!("create, {WRITERS} clients"), &latencies[..2]);
+        runner
+            .add("create, 1 client", &Figure::latencies(&api.create(bulk..self.objects, 1)?)[..2]);
+        drop(process);
+
+        let began = Instant::now();
+        let (process, _) = ApiEndpoint::start(&member, &[]);
+        runner.add("API server start", &seconds(began.elapsed()));
+        drop(process);
+
+        let (_process, api) = ApiEndpoint::start(&member, &["--watch-cache=false"]);
+        runner.add("uncached list, pages of 500", &seconds(api.list(500, self.objects)?));
+        runner.add("uncached list, one response", &seconds(api.list(0, self.objects)?));
+        let cpu = Figure("CPU seconds", Usage::of(&[pid])?.cpu_seconds, Goal::Cost);
+        let memory = Figure("peak resident MiB", peak_resident(pid)? as f64 / MIB, Goal::Cost);
+        runner.add("the store, over the whole run", &[cpu, memory]);
+        Ok(())
+    }
+}
+
+impl ApiEndpoint {
+    /// Starts an API server, and waits until it is ready and has filled its watch cache.
+    fn start(member: &SecuredMember, flags: &[&str]) -> (Process, Self) {
+        let (address, directory) = (free_address(), member.certificates.path().to_string_lossy());
+        let (host, port) = address.split_once(':').expect("an address has a port");
+        let mut command = Command::new(Tools::installed().kubernetes().join("kube-apiserver"));
+        command.args(FLAGS.split(' ').map(|flag| flag.replace("DIR", &directory))).args(flags);
+        command.args(["--bind-address", host, "--advertise-address", host, "--secure-port", port]);
+        command.args(["--etcd-servers", &member.cluster.members[0].client_url]);
+        let mut process = Process::spawn(&mut command, None);
+        let api = Self { url: format!("https://{address}"), connector: member.connector.clone() };
+        // This list is refused until the cache is full.
+        let cached = format!("{CONFIG_MAPS}?resourceVersion=0&fieldSelector=metadata.name=none");
+        for path in ["/readyz", "/api/v1/namespaces/default", &cached] {
+            eventually(PATIENCE, path, || {
+                assert!(!process.has_ended(), "kube-apiserver has exited: {}", process.tail(5));
+                api.connect()?.get(path)
+            });
+        }
+        (process, api)
+    }
+
+    fn connect(&self) -> Result<HttpsClient, Broken> {
+        HttpsClient::connect(&self.connector, &self.url)
+    }
+
+    /// Creates the objects with these numbers, and returns the latencies.
+    fn create(&self, numbers: Range<usize>, clients: usize) -> Result<Histogram, Broken> {
+        let write = |first: usize| -> Result<Histogram, Broken> {
+            let (mut client, mut latencies) = (self.connect()?, Histogram::default());
+            for number in numbers.clone().skip(first).step_by(clients) {
+                let (object, began) = (config_map(number), Instant::now());
+                client.send("POST", CONFIG_MAPS, object)?;
+                latencies.note(began.elapsed());
+            }
+            Ok(latencies)
+        };
+        thread::scope(|scope| {
+            let writers =
+                Vec::from_iter((0..clients).map(|first| scope.spawn(move || write(first))));
+            let mut all = Histogram::default();
+            for writer in writers {
+                all.merge(&writer.join().expect("a writer does not panic")?);
+            }
+            Ok(all)
+        })
+    }
+
+    /// The time of the requests that list all objects. The client's decoding does not count.
+    fn list(&self, limit: usize, objects: usize) -> Result<Duration, Broken> {
+        let (mut client, mut time) = (self.connect()?, Duration::ZERO);
+        let (mut listed, mut next) = (0, Some(String::new()));
+        while let Some(token) = next {
+            let began = Instant::now();
+            let page = client.get(&format!("{CONFIG_MAPS}?limit={limit}&continue={token}"))?;
+            time += began.elapsed();
+            let page: Value = serde_json::from_slice(&page).map_err(std::io::Error::from)?;
+            listed += page["items"].as_array().map_or(0, Vec::len);
+            next = page["metadata"]["continue"].as_str().map(str::to_owned);
+        }
+        if listed != objects {
+            return Err(Broken(format!("the list has {listed} of {objects} objects")));
+        }
+        Ok(time)
+    }
+}
+
+/// Names are random, as those of Pods are, so a list does not follow the order of the writes.
+fn config_map(number: usize) -> String {
+    let mut random = Rng::with_seed(number as u64);
+    let name = format!("{:08x}-{number}", random.u32(..));
+    let data = String::from_iter(iter::repeat_with(|| random.alphanumeric()).take(DATA_BYTES));
+    json!({ "metadata": { "name": name }, "data": { "data": data } }).to_string()
+}

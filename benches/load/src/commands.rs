@@ -1,0 +1,278 @@
+//! Times the commands that etcd's tools and ours have in common, and some small requests.
+
+use std::thread;
+use std::time::Duration;
+
+use clap::{ArgAction::Set, Args, ValueEnum};
+use integration::{Cluster, Joining, PATIENCE, Process, eventually, free_address};
+use proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest};
+
+use crate::closed::Amount;
+use crate::figure::{Figure, Goal};
+use crate::fill::{call_all, fill};
+use crate::lease::{FIRST_ID, KEEP_ALIVE, keep_alives};
+use crate::message::{Noise, key};
+use crate::options::{Choice, within};
+use crate::pool::Pool;
+use crate::report::Report;
+use crate::request::{PREFIX, PUT, VALUE_BYTES};
+use crate::runner::Runner;
+use crate::secured::{HttpsClient, SecuredMember};
+use crate::shell::Shell;
+use crate::side::{ETCD, Side, Tested, names};
+use crate::snapshot::wait_until_idle;
+use crate::threads::ThreadUsage;
+use crate::users;
+use crate::wire::{Broken, framed};
+
+/// The large key has one version of this size for each hundred small keys.
+const LARGE_VALUE_BYTES: usize = 100_000;
+
+/// The requests that wait for a response at a time.
+const CLIENTS: usize = 100;
+
+/// etcd refuses membership changes until its peers have been connected for five seconds.
+const PEERS_CONNECTED: Duration = Duration::from_secs(6);
+
+const READS: &str = "etcdctl get '' --prefix
+    etcdctl get '' --prefix -w fields
+    etcdctl get '' --prefix -w json
+    etcdctl get '' --prefix -w protobuf
+    etcdctl get '' --prefix --hex
+    etcdctl get '' --prefix --keys-only
+    etcdctl get '' --prefix --sort-by=MODIFY
+    etcdctl snapshot save db";
+
+const FILES: &str = "etcdutl snapshot status db
+    etcdutl snapshot restore db
+    etcdutl hashkv db
+    etcdutl defrag --data-dir default.etcd
+    etcdutl migrate --data-dir default.etcd --target-version 3.7";
+
+const SHORT: &str = "etcdctl version
+    etcdutl version
+    etcdctl completion bash
+    etcdctl put key value
+    etcdctl get key
+    etcdctl txn < txn
+    etcdctl del key
+    etcdctl lease grant 60
+    etcdctl lease keep-alive --once $LEASE
+    etcdctl lease timetolive $LEASE
+    etcdctl lease list
+    etcdctl lease revoke $LEASE
+    etcdctl lock name true
+    etcdctl alarm list
+    etcdctl alarm disarm
+    etcdctl endpoint health
+    etcdctl endpoint status
+    etcdctl role add root
+    etcdctl role grant-permission root read key
+    etcdctl role get root
+    etcdctl role list
+    etcdctl role revoke-permission root key
+    etcdctl user add root:old
+    etcdctl user passwd root --interactive=false < password
+    etcdctl user grant-role root root
+    etcdctl user get root
+    etcdctl user list
+    etcdctl auth status
+    etcdctl auth enable
+    etcdctl auth disable --user root:new
+    etcdctl user revoke-role root root
+    etcdctl user delete root
+    etcdctl role delete root
+    etcdctl check datascale";
+
+/// Times etcdctl and etcdutl commands, keep-alives, TLS handshakes and logins against etcd's.
+///
+/// Each server uses the tools in its own directory.
+#[derive(Args, Debug)]
+pub struct Commands {
+    #[command(flatten)]
+    tested: Tested,
+    /// The servers to compare with, as for versus.
+    #[arg(long, default_value = ETCD)]
+    reference: String,
+    /// What to measure; default: everything.
+    #[arg(long, value_delimiter = ',', action = Set)]
+    groups: Vec<Group>,
+    /// The keys of the store group.
+    #[arg(long, default_value_t = 100_000, value_parser = within(100..))]
+    keys: usize,
+    /// The runs of each server.
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+enum Group {
+    /// Commands that process a whole store.
+    Store,
+    /// Keep-alives, TLS handshakes and logins.
+    Requests,
+    /// Commands that need no data.
+    Short,
+    /// Commands that need several members.
+    Cluster,
+}
+
+impl Commands {
+    /// Runs the benchmark, and prints its report. Returns whether all commands have succeeded.
+    pub fn run(&self) -> Result<bool, Broken> {
+        let sides = self.tested.after(self.reference.split(','))?;
+        let mut runner = Runner::new(Report::new(names(&sides), &format!("{} keys", self.keys)));
+        for group in Group::selected(&self.groups) {
+            runner.turns(&group.name(), &sides, self.rounds, |runner, side| match group {
+                Group::Store => store(runner, side, self.keys),
+                Group::Requests => requests(runner, side),
+                Group::Short => short(runner, side),
+                Group::Cluster => membership(runner, side).and_then(|()| mirror(runner, side)),
+            });
+        }
+        Ok(runner.finish())
+    }
+}
+
+fn store(runner: &mut Runner, side: &Side, keys: usize) -> Result<(), Broken> {
+    let mut cluster = side.start(1);
+    let mut shell = Shell::new(side, &mut cluster)?;
+    let pid = shell.pids[0];
+    put_each(&cluster, keys, VALUE_BYTES, |number| key(PREFIX, number))?;
+    put_each(&cluster, keys / 100, LARGE_VALUE_BYTES, |_| b"large".to_vec())?;
+    wait_until_idle(pid)?;
+
+    let hash = "etcdctl endpoint hashkv";
+    shell.time(runner, hash);
+    let has_cache = shell.output(&format!("{hash} --help 2>&1")).contains("--cached");
+    let repeated = format!("{hash} {}", if has_cache { "--cached" } else { "" });
+    shell.output(&repeated);
+    put_each(&cluster, 10, VALUE_BYTES, |number| key(PREFIX, number * keys / 10))?;
+    shell.time_as(runner, "the same after ten puts, with `--cached` for etcdd", &repeated);
+    shell.time(runner, READS);
+    shell.time_until(runner, "etcdctl watch load/ --prefix --rev=1 --hex", 3 * keys);
+
+    shell.time(runner, "etcdctl defrag");
+    wait_until_idle(pid)?;
+    let usage = ThreadUsage::start(&[pid])?;
+    shell.time(runner, "etcdctl del '' --prefix");
+    // Both servers write the deletions to their files after the response.
+    thread::sleep(Duration::from_secs(6));
+    let cpu = Figure("server CPU ms", usage.cpu_ms()?, Goal::Cost);
+    runner.add("the same, with the next six seconds", &[cpu]);
+    let revision = cluster.client().put("last", "").map_err(|error| Broken(error.to_string()))?;
+    shell.set("REVISION", revision);
+    shell.time(runner, "etcdctl compaction --physical $REVISION");
+
+    cluster.members[0].kill();
+    shell.pids.clear();
+    shell.time(runner, FILES);
+    Ok(())
+}
+
+/// Writes as etcd's `benchmark put` does: single puts, all with the same random value.
+fn put_each(
+    cluster: &Cluster,
+    puts: usize,
+    value_bytes: usize,
+    key_of: impl Fn(usize) -> Vec<u8>,
+) -> Result<(), Broken> {
+    let mut value = vec![0; value_bytes];
+    Noise::new(1).fill(&mut value);
+    let mut put = PutRequest { value: value.into(), ..PutRequest::default() };
+    call_all(&mut Pool::open(&cluster.endpoints(), 1)?, puts, CLIENTS, |number, streams| {
+        put.key = key_of(number).into();
+        streams.call(PUT, &framed(&put), number as u64);
+    })?;
+    Ok(())
+}
+
+fn requests(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
+    let mut cluster = side.start(1);
+    let shell = Shell::new(side, &mut cluster)?;
+    let mut pool = Pool::open(&cluster.endpoints(), 10)?;
+    let (warmup, measured) = (Duration::ZERO, Duration::from_secs(2));
+    let amount = Amount { clients: CLIENTS, warmup, measured };
+    let kept = keep_alives(&mut pool, CLIENTS, amount, &shell.pids)?.require_answers()?;
+    let cpu = Figure("server CPU ms", kept.cpu_per_thousand() * 1e5, Goal::Cost);
+    runner.add("100,000 keep-alives on ten streams", &[cpu]);
+
+    let mut pool = Pool::open(&cluster.endpoints(), 10)?;
+    let renewal = framed(&LeaseKeepAliveRequest { id: FIRST_ID });
+    shell.measure(runner, "100,000 keep-alives, each on a new stream", || {
+        call_all(&mut pool, 100_000, CLIENTS, |number, streams| {
+            streams.call(KEEP_ALIVE, &renewal, number as u64);
+        })
+        .map(drop)
+    });
+    let root = users::enable(&mut pool)?;
+    shell.measure(runner, "20 logins", || {
+        (0..20).try_for_each(|_| users::token(&mut pool, root).map(drop))
+    });
+    drop(cluster);
+
+    let mut member = SecuredMember::start(side)?;
+    let url = member.cluster.members[0].client_url.clone();
+    Shell::new(side, &mut member.cluster)?.measure(runner, "1,000 mTLS handshakes", || {
+        (0..1_000).try_for_each(|_| {
+            HttpsClient::connect(&member.connector, &url)?.get("/version").map(drop)
+        })
+    });
+    Ok(())
+}
+
+fn short(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
+    let mut cluster = side.start(1);
+    let mut shell = Shell::new(side, &mut cluster)?;
+    shell.output(r"echo new > password; printf '\nput key other\n\n\n' > txn");
+    shell.set("LEASE", shell.output("etcdctl lease grant 600 | cut -d ' ' -f 2"));
+    // The server's CPU time is too short to tell from its idle work.
+    shell.pids.clear();
+    shell.time_until(runner, "etcdctl elect election proposal", 2);
+    shell.time(runner, SHORT);
+    Ok(())
+}
+
+fn membership(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
+    let mut cluster = side.start(2);
+    let learner = cluster.grow(Joining::AsLearner);
+    thread::sleep(PEERS_CONNECTED);
+    let mut shell = Shell::new(side, &mut cluster)?;
+    shell.pids.clear();
+    shell.set("ID", format!("{:x}", cluster.member_id(learner)));
+    shell.set("URL", format!("http://{}", free_address()));
+    shell.time(
+        runner,
+        "etcdctl member list
+        etcdctl downgrade validate 3.6
+        etcdctl member promote $ID
+        etcdctl move-leader $ID
+        etcdctl member add new --learner --peer-urls $URL",
+    );
+    shell.set("ID", shell.output("etcdctl member list | grep unstarted | cut -d , -f 1"));
+    shell.time(
+        runner,
+        "etcdctl member update $ID --peer-urls $URL
+        etcdctl member remove $ID
+        etcdctl downgrade enable 3.6
+        etcdctl downgrade cancel",
+    );
+    Ok(())
+}
+
+fn mirror(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
+    let (mut source, target) = (side.start(1), side.start(1));
+    fill(&mut Pool::open(&source.endpoints(), 1)?, 0, 5_000, VALUE_BYTES, &[])?;
+    let shell = Shell::new(side, &mut source)?;
+    shell.output("etcdctl put zzz last");
+    let mut command = shell.command(&format!("exec etcdctl make-mirror {}", target.endpoints()[0]));
+    shell.measure(runner, "`etcdctl make-mirror` of 5,000 keys", || {
+        let (_mirror, mut client) = (Process::spawn(&mut command, None), target.client());
+        eventually(PATIENCE, "the last key", || {
+            let last = client.get("zzz", integration::Consistency::Serializable);
+            last.map_err(|error| error.to_string())?.ok_or_else(|| "it is missing".to_owned())
+        });
+        Ok(())
+    });
+    Ok(())
+}

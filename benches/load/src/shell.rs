@@ -1,0 +1,103 @@
+//! Times command lines that use one server's own `etcdctl` and `etcdutl`.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use integration::{Cluster, succeed};
+
+use crate::figure::{Figure, Goal};
+use crate::runner::Runner;
+use crate::side::{Side, leader_first, pids};
+use crate::threads::ThreadUsage;
+use crate::wire::Broken;
+
+/// Runs lines with `sh` in a cluster's directory. `etcdctl` connects to the leader.
+pub(crate) struct Shell {
+    directory: PathBuf,
+    environment: BTreeMap<&'static str, String>,
+    /// The members whose CPU time is reported.
+    pub(crate) pids: Vec<u32>,
+    pub(crate) goal: Goal,
+}
+
+impl Shell {
+    pub(crate) fn new(side: &Side, cluster: &mut Cluster) -> Result<Self, Broken> {
+        let tools = side.tool("etcdctl").canonicalize()?.with_file_name("");
+        let environment = BTreeMap::from([
+            ("PATH", format!("{}:/usr/bin:/bin", tools.display())),
+            ("ETCDCTL_ENDPOINTS", leader_first(cluster).swap_remove(0)),
+            ("ETCDCTL_COMMAND_TIMEOUT", "10m".to_owned()),
+        ]);
+        let directory = cluster.path().to_owned();
+        Ok(Self { directory, environment, pids: pids(cluster), goal: Goal::Cost })
+    }
+
+    /// Sets an environment variable for the following lines.
+    pub(crate) fn set(&mut self, name: &'static str, value: impl ToString) {
+        self.environment.insert(name, value.to_string());
+    }
+
+    /// Runs a line without measuring it, and returns its output.
+    pub(crate) fn output(&self, line: &str) -> String {
+        succeed(&mut self.command(line)).trim().to_owned()
+    }
+
+    /// Reports the cost of each line of a script.
+    pub(crate) fn time(&self, runner: &mut Runner, script: &str) {
+        for line in script.lines().map(str::trim) {
+            self.time_as(runner, &format!("`{line}`"), line);
+        }
+    }
+
+    /// Reports the cost of a line under another name.
+    pub(crate) fn time_as(&self, runner: &mut Runner, name: &str, line: &str) {
+        self.measure(runner, name, || {
+            let output = self.command(line).stdout(Stdio::null()).output()?;
+            let error = || Broken(String::from_utf8_lossy(&output.stderr).into_owned());
+            output.status.success().then_some(()).ok_or_else(error)
+        });
+    }
+
+    /// Reports the cost of a command that does not exit, until it has printed some lines.
+    pub(crate) fn time_until(&self, runner: &mut Runner, line: &str, lines: usize) {
+        self.measure(runner, &format!("`{line}`"), || {
+            let mut child = self.command(&format!("exec {line}")).stdout(Stdio::piped()).spawn()?;
+            let mut output = BufReader::new(child.stdout.take().expect("it is piped")).split(b'\n');
+            let last = output.nth(lines - 1);
+            child.kill()?;
+            child.wait()?;
+            last.transpose()?.map(drop).ok_or_else(|| Broken("it has exited early".to_owned()))
+        });
+    }
+
+    /// Reports the duration of some work, and the members' CPU time meanwhile.
+    pub(crate) fn measure(
+        &self,
+        runner: &mut Runner,
+        name: &str,
+        work: impl FnOnce() -> Result<(), Broken>,
+    ) {
+        runner.step(name, |runner| {
+            // Files of earlier commands would delay the syncs of this one.
+            rustix::fs::sync();
+            let usage = (!self.pids.is_empty()).then(|| ThreadUsage::start(&self.pids));
+            let began = Instant::now();
+            work()?;
+            runner.add(name, &[Figure("ms", began.elapsed().as_secs_f64() * 1e3, self.goal)]);
+            if let Some(usage) = usage {
+                runner.add(name, &[Figure("server CPU ms", usage?.cpu_ms()?, self.goal)]);
+            }
+            Ok(())
+        });
+    }
+
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", line]).env_clear().envs(&self.environment);
+        command.current_dir(&self.directory).stdin(Stdio::null());
+        command
+    }
+}
