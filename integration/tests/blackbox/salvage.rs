@@ -107,9 +107,10 @@ fn killed_with_redo_file(founder: &Server) -> Cluster {
     let member = &mut cluster.members[0];
     member.restart_as(Server::under_test());
     let redo = member.data_dir.join("member/lsm/tree-1/redo");
-    harness::until("the first incremental sync", || {
+    // The first sync after a start is a flush, which would take a single put.
+    harness::until("an incremental sync", || {
         put(member, "early");
-        redo.exists()
+        fs::metadata(&redo).is_ok_and(|file| file.len() > 0)
     });
     put(member, "recent");
     harness::until("the next one", || {

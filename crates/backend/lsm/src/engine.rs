@@ -156,9 +156,9 @@ impl LsmBackend {
             cache,
             home: Mutex::new(home),
             tree: Mutex::new(Arc::new(tree)),
-            // The previous run may have left files to merge, so every thread checks for work first.
+            // The previous run may have left files to merge, so the compactor checks for work first.
             work: Mutex::new(Work {
-                wanted: [true; 2],
+                wanted: [false, true],
                 no_room: [false; 2],
                 asked: Asked::default(),
                 is_awaited: false,
@@ -170,6 +170,13 @@ impl LsmBackend {
             merging,
             defragmenting: Mutex::default(),
         });
+        // If the member then refuses a stale log, an older release must see the same data, too.
+        if shared.tree().active_bytes() > 0 {
+            match shared.flush() {
+                Ok(()) | Err(Fault::Full { .. }) => {}
+                Err(fault) => return Err(fault),
+            }
+        }
         let mut this = Self { shared, threads: Vec::new() };
         // If a thread cannot be started, dropping `this` ends the others.
         for place in [FLUSHER, COMPACTOR] {

@@ -40,12 +40,9 @@ impl RedoFile {
     pub(crate) fn create(tree: &Path, flush_id: u64, first: &[Record<'_>]) -> Result<Self, Fault> {
         let (next, path) = (tree.join(NEXT), tree.join(NAME));
         let failed = |error| fault::io("creating", &path, &error);
-        unless_missing(fs::remove_file(&next)).map_err(failed)?;
-        let file = File::create_new(&next).map_err(failed)?;
+        let file = create_new(&next).map_err(failed)?;
         let this = Self { file, seed: flush_id, versions: 0 }.append(tree, first)?;
-        fs::rename(&next, &path).map_err(failed)?;
-        // As with the manifest, a program that copies the directory may have listed this name.
-        let _ = File::create(&next);
+        move_into_place(&next, &path).map_err(failed)?;
         home::sync_directory(tree)?;
         Ok(this)
     }
@@ -70,6 +67,30 @@ pub(crate) fn read(tree: &Path, flush_id: u64) -> Result<Vec<Change>, Fault> {
             .extend(decode(record).ok_or_else(|| fault::corrupt(&path, "a record is malformed"))?);
     }
     Ok(changes)
+}
+
+/// Empties a redo file that a flush has made obsolete, so that deleted values do not stay in it.
+/// Other hard links keep their content.
+pub(crate) fn discard(tree: &Path) -> Result<(), Fault> {
+    let (next, path) = (tree.join(NEXT), tree.join(NAME));
+    let failed = |error| fault::io("emptying", &path, &error);
+    if unless_missing(fs::metadata(&path).map(|file| file.len())).map_err(failed)? > 0 {
+        // A full disk may have no room even for an empty file.
+        let emptied = create_new(&next).and_then(|_| move_into_place(&next, &path));
+        emptied.or_else(|_| fs::remove_file(&path)).map_err(failed)?;
+    }
+    Ok(())
+}
+
+fn create_new(path: &Path) -> io::Result<File> {
+    unless_missing(fs::remove_file(path)).and_then(|()| File::create_new(path))
+}
+
+fn move_into_place(next: &Path, path: &Path) -> io::Result<()> {
+    fs::rename(next, path)?;
+    // A program that copies the directory may have listed this name. The engine does not need it.
+    let _ = File::create(next);
+    Ok(())
 }
 
 fn encode(versions: &[Record<'_>], seed: &mut u64) -> Vec<u8> {

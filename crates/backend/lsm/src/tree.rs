@@ -197,7 +197,8 @@ impl Tree {
         // An earlier attempt may have sealed a memtable without finding disk space for it.
         self.write_sealed()?;
         self.seal();
-        self.write_sealed()
+        self.write_sealed()?;
+        redo::discard(self.folder.place.path())
     }
 
     /// Replaces the active memtable, unless it is empty.

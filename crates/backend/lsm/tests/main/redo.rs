@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use backend::{Backend, Batch, Table};
 use backend_lsm::{LsmBackend, Options};
@@ -35,18 +36,36 @@ fn with_redo_file() -> (TempDir, LsmBackend) {
     (directory, engine)
 }
 
-#[test]
-fn incremental_syncs_survive_restarts_and_write_no_tables() {
-    let (directory, _) = with_redo_file();
-    assert_eq!(stored(directory.path()), [4]);
-    advance(&open(directory.path()), 5);
-    assert_eq!(stored(directory.path()), [5]);
-    let tables = fs::read_dir(directory.path().join("tree-1/tables")).expect("it exists");
-    assert_eq!(tables.count(), 1);
+fn copy_of(directory: &Path, flags: &str) -> TempDir {
+    let copy = TempDir::new().expect("there is room for a directory");
+    succeed(Command::new("cp").args([flags, "-T"]).args([directory, copy.path()]));
+    copy
 }
 
 #[test]
-fn flushes_invalidate_the_redo_file_and_merges_do_not() {
+fn incremental_syncs_write_no_tables_until_the_engine_is_opened_again() {
+    let (directory, _) = with_redo_file();
+    let tree = directory.path().join("tree-1");
+    assert_eq!(fs::read_dir(tree.join("tables")).expect("it exists").count(), 1);
+    drop(open(directory.path()));
+    assert_eq!(fs::read(tree.join("redo")).expect("it exists"), []);
+    assert_eq!(stored(directory.path()), [4]);
+}
+
+#[test]
+fn a_redo_file_from_before_a_flush_is_ignored() {
+    let (directory, engine) = with_redo_file();
+    let path = directory.path().join("tree-1/redo");
+    let obsolete = fs::read(&path).expect("it exists");
+    advance(&engine, 5);
+    engine.sync().expect("it is synced");
+    drop(engine);
+    fs::write(path, obsolete).expect("it is writable");
+    assert_eq!(stored(directory.path()), [5]);
+}
+
+#[test]
+fn merges_keep_the_redo_file_valid() {
     let (directory, mut engine) = with_redo_file();
     for number in (5..95).step_by(2) {
         // Some of these flushes start a merge, which then runs beside the incremental sync.
@@ -57,11 +76,6 @@ fn flushes_invalidate_the_redo_file_and_merges_do_not() {
         assert_eq!(stored(directory.path()), [number + 1]);
         engine = open(directory.path());
     }
-    let mut batch = Batch::new();
-    batch.delete(TABLE, vec![94]);
-    engine.write(batch).and_then(|()| engine.sync()).expect("it is synced");
-    drop(engine);
-    assert_eq!(stored(directory.path()), []);
 }
 
 #[test]
@@ -73,17 +87,17 @@ fn damage_at_any_byte_leaves_the_whole_batches_before_it() {
         let mut flipped = intact.clone();
         flipped[at] ^= 1;
         for damaged in [&flipped[..], &intact[..at]] {
-            fs::write(&path, damaged).expect("it is writable");
-            assert_eq!(stored(directory.path()), [1 + (3 * at / intact.len()) as u8], "byte {at}");
+            let copy = copy_of(directory.path(), "-a");
+            fs::write(copy.path().join("tree-1/redo"), damaged).expect("it is writable");
+            assert_eq!(stored(copy.path()), [1 + (3 * at / intact.len()) as u8], "byte {at}");
         }
     }
 }
 
 #[test]
 fn a_copy_of_hard_links_does_not_change_its_original() {
-    let ((original, _), holder) = (with_redo_file(), TempDir::new().expect("there is room"));
-    let copy = holder.path().join("copy");
-    succeed(std::process::Command::new("cp").arg("-al").args([original.path(), &copy]));
-    advance(&open(&copy), 5);
-    assert_eq!([stored(original.path()), stored(&copy)], [[4], [5]]);
+    let (original, _) = with_redo_file();
+    let copy = copy_of(original.path(), "-al");
+    advance(&open(copy.path()), 5);
+    assert_eq!([stored(original.path()), stored(copy.path())], [[4], [5]]);
 }
