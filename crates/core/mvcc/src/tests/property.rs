@@ -267,7 +267,7 @@ fn expected_after(model: &Model, to: i64) -> Vec<(i64, u32)> {
 
 fn physical(world: &World) -> Vec<(i64, u32)> {
     let mut all = Vec::new();
-    scan_all(world.snapshot.view().as_ref(), crate::tables::REVISIONS, &mut |key| {
+    scan_all(world.snapshot.view().as_ref(), REVISIONS, &mut |key| {
         let at = RevisionKey::decode(key).expect("a key is a revision");
         all.push((at.main.0, at.sub));
     });
