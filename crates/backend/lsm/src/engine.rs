@@ -156,7 +156,7 @@ impl LsmBackend {
             cache,
             home: Mutex::new(home),
             tree: Mutex::new(Arc::new(tree)),
-            // The previous run may have left files to merge, so the compactor checks for work first.
+            // The previous run may have left files to merge, so the compactor starts at once.
             work: Mutex::new(Work {
                 wanted: [false, true],
                 no_room: [false; 2],
