@@ -117,6 +117,17 @@ impl LsmView {
     pub(crate) fn state(&self) -> Arc<State> {
         self.state.read().clone()
     }
+
+    /// Opens and runs a scan, unless its bounds are empty.
+    fn with_scan(
+        &self,
+        within: Option<Within>,
+        run: impl FnOnce(Scan<'_>) -> lsm_tree::Result<()>,
+    ) -> Result<(), Fault> {
+        let Some(within) = within else { return Ok(()) };
+        let state = self.state();
+        state.scan(within, self.seqno).and_then(run).map_err(|error| state.fault(&error))
+    }
 }
 
 impl View for LsmView {
@@ -132,10 +143,7 @@ impl View for LsmView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let Some(within) = Within::of(table, bounds, direction) else { return Ok(()) };
-        let state = self.state();
-        let scan = state.scan(within, self.seqno);
-        scan.and_then(|scan| scan.run(projection, visit)).map_err(|error| state.fault(&error))
+        self.with_scan(Within::of(table, bounds, direction), |scan| scan.run(projection, visit))
     }
 
     fn scan_once(
@@ -146,10 +154,9 @@ impl View for LsmView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let Some(within) = Within::of(table, bounds, direction) else { return Ok(()) };
-        let state = self.state();
-        let scan = state.scan(within, self.seqno).map(Scan::without_caching);
-        scan.and_then(|scan| scan.run(projection, visit)).map_err(|error| state.fault(&error))
+        self.with_scan(Within::of(table, bounds, direction), |scan| {
+            scan.without_caching().run(projection, visit)
+        })
     }
 }
 
