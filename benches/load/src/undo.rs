@@ -20,7 +20,7 @@ use crate::snapshot::wait_until_idle;
 use crate::wire::Broken;
 use crate::{tool, users};
 
-/// Deletes keys, and rolls them back with the etcdctl beside the tested server.
+/// Deletes keys, and rolls them back with the etcdctl next to the tested server.
 #[derive(Args, Debug)]
 pub struct Rollback {
     #[command(flatten)]

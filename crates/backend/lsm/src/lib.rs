@@ -1,6 +1,6 @@
 //! An ordered storage engine of sorted files that are merged in the background. `lsm-tree` provides
 //! the format of the files, their filters and their cache. This crate decides which files to merge.
-//! It has no journal, because the raft log serves as one.
+//! A write goes to no journal, because the raft log serves as one.
 //!
 //! ```text
 //!   write ──► memtable ──► sealed ──► flusher: a file per table ──► compactor: fewer files
@@ -18,7 +18,7 @@
 //! |---|---|
 //! | `engine` | marks the directory as this engine's, and names the tree with the current content |
 //! | `lock` | held by the engine that has the directory open |
-//! | `tree-N` | files and their list; [`replace`](backend::Backend::replace) makes the next |
+//! | `tree-N` | files, their list, `redo`; [`replace`](backend::Backend::replace) adds one |
 //!
 //! An obsolete file is replaced with an empty one, and its name is removed later (`vacated.rs`).
 //!

@@ -26,7 +26,7 @@ use crate::memtable::{Memtable, Record};
 use memory::Memory;
 use run::Run;
 
-/// After so many bytes, a scan upwards adds no more blocks to the cache. A snapshot or a hash reads
+/// After so many bytes, a scan upwards adds no more blocks to the cache. A snapshot reads
 /// everything once, and would replace the blocks that requests need. A range over 100,000 small
 /// values stays below this.
 const CACHED_BYTES_MAX: usize = 36 << 20;

@@ -71,7 +71,7 @@ pub(crate) struct OpenedStorage {
 }
 
 /// How often the engine is synced by default. After a crash, a member applies the entries of about
-/// this time again. `host` waits longer in a quiet cluster with several voters.
+/// this time again. `host` waits longer in a quiet cluster, or syncs incrementally.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
 
 /// How often the remaining time of long leases is recorded, if a feature gate enables this. The

@@ -68,7 +68,7 @@ fn a_redo_file_from_before_a_flush_is_ignored() {
 fn merges_keep_the_redo_file_valid() {
     let (directory, mut engine) = with_redo_file();
     for number in (5..95).step_by(2) {
-        // Some of these flushes start a merge, which then runs beside the incremental sync.
+        // Some of these flushes start a merge, which then runs during the incremental sync.
         engine.sync().expect("it is synced");
         advance(&engine, number);
         advance(&engine, number + 1);
