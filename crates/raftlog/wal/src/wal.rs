@@ -346,20 +346,25 @@ impl Wal {
     }
 
     /// Removes the segments that contain no entries after the marker.
+    ///
+    /// They share one sync, because appends wait meanwhile. A crash before it can bring back any of
+    /// them, and `open` discards those before a gap.
     pub(crate) fn remove_trimmed(&mut self) -> Result<(), Fault> {
-        loop {
-            let mut contents = self.contents.lock();
-            if contents.second_begins().is_none_or(|first| first > self.marker.position.index) {
-                return Ok(());
-            }
-            let gone = contents.pop_segment();
-            drop(contents);
-            gone.prepare_removal();
-            self.directory.remove(&gone.name.to_string())?;
-            // Closing a removed file may truncate it. If the sync fails, a crash can bring its name
-            // back, so the file stays open until the process ends.
-            self.directory.sync().inspect_err(|_| mem::forget(gone))?;
+        let (mut contents, mut trimmed) = (self.contents.lock(), Vec::new());
+        while contents.second_begins().is_some_and(|first| first <= self.marker.position.index) {
+            trimmed.push(contents.pop_segment());
         }
+        drop(contents);
+        if trimmed.is_empty() {
+            return Ok(());
+        }
+        let removed = trimmed.iter().try_for_each(|segment| {
+            segment.prepare_removal();
+            self.directory.remove(&segment.name.to_string())
+        });
+        // Closing a removed file may truncate it. Without a sync, a crash can bring its name back,
+        // so after a fault the files stay open until the process exits.
+        removed.and_then(|()| self.directory.sync()).inspect_err(|_| mem::forget(trimmed))
     }
 }
 

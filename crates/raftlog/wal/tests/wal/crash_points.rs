@@ -122,6 +122,31 @@ fn trimming_leaves_the_old_marker_or_the_new() {
 }
 
 #[test]
+fn a_trim_of_many_segments_keeps_the_later_entries() {
+    at_each_call(
+        |log| fill(log, 40, 100),
+        |log| log.trim(&marker(1, 35)).is_ok(),
+        |opened, _| {
+            let first = opened.log.reader().bounds().0;
+            assert!(first <= opened.marker.position.index.next());
+            let expected = Vec::from_iter((first.0..=40).map(|index| entry(1, index, 100)));
+            assert_eq!(contents(&*opened.log.reader()), expected);
+        },
+    );
+}
+
+#[test]
+fn a_trim_does_not_sync_for_each_segment() {
+    let world = World::new(0, 512);
+    let mut log = world.create().expect("creates").log;
+    fill(&mut *log, 200, 100);
+    let (segments, calls) = (world.segments().len(), world.disk.changes());
+    log.trim(&marker(1, 200)).expect("trims");
+    let removed = (segments - world.segments().len()) as u64;
+    assert!(world.disk.changes() - calls < 2 * removed);
+}
+
+#[test]
 fn installing_leaves_the_old_log_or_the_new() {
     for (term, snapshot) in [(5, 40), (5, 10), (5, 9), (5, 8), (1, 8)] {
         at_each_call(
