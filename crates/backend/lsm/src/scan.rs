@@ -26,8 +26,8 @@ use crate::memtable::{Memtable, Record};
 use memory::Memory;
 use run::Run;
 
-/// After so many bytes, a scan upwards adds no more blocks to the cache. A snapshot reads
-/// everything once, and would replace the blocks that requests need. A range over 100,000 small
+/// After so many bytes, a scan upwards adds no more blocks to the cache. A read of all keys
+/// would otherwise replace the blocks that requests need. A range over 100,000 small
 /// values stays below this.
 const CACHED_BYTES_MAX: usize = 36 << 20;
 

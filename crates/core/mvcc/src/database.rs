@@ -17,6 +17,7 @@ use crate::tables::{
     COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, HEADS, Head, KEYSPACE, Life, PLAIN_KEY_BYTES_MAX,
     REVISIONS, Version, damaged, scan, write_dead_head, write_head, write_version,
 };
+use crate::uncached::UncachedView;
 
 /// A version in etcd's database file.
 #[derive(Clone, Debug)]
@@ -67,7 +68,7 @@ impl Snapshot {
     pub fn each_stored(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step) -> Result<(), Fault> {
         let every = (Bound::Unbounded, Bound::Unbounded);
         let how = (Direction::Ascending, Projection::Records);
-        scan(&**self.view(), REVISIONS, every, how, &mut |key, value| {
+        scan(&UncachedView(self.view().clone()), REVISIONS, every, how, &mut |key, value| {
             let at = RevisionKey::decode(key)
                 .ok_or_else(|| damaged(REVISIONS, "a key is not a revision"))?;
             let version = Version::read(value)?;

@@ -26,6 +26,7 @@ use crate::tables::{
     COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, Head, KEYSPACE, Life, PLAIN_KEY_BYTES_MAX,
     REVISIONS, SIZE, history_key, history_value, write_dead_head, write_head, write_version,
 };
+use crate::uncached::UncachedView;
 
 /// The keys whose cached heads are loaded together. They fit into the processor's first cache.
 pub(crate) const PREFETCHED_KEYS: usize = 32;
@@ -318,8 +319,9 @@ impl Group {
         self.store.revision = before;
         (self.command_bytes, self.has_pieces) = (0, true);
         engine.write(mem::replace(&mut self.overlay, Overlay::new(engine.view())).into_batch())?;
-        // The rest of the command needs a view that contains this piece.
-        self.overlay = Overlay::new(engine.view());
+        // The rest of the command needs a view that contains this piece. Most of what it scans
+        // is about to be deleted, and not worth caching.
+        self.overlay = Overlay::new(Arc::new(UncachedView(engine.view())));
         Ok(())
     }
 

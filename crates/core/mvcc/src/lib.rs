@@ -59,6 +59,7 @@ mod size;
 mod store;
 mod stretch;
 mod tables;
+mod uncached;
 mod usage;
 
 #[cfg(test)]

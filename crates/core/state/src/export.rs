@@ -65,7 +65,7 @@ impl Export {
         let start = self.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let bounds = (start, Bound::Unbounded);
         let ahead = &mut self.ahead;
-        self.view.scan(
+        self.view.scan_once(
             table,
             bounds,
             Direction::Ascending,
