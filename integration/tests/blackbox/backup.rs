@@ -8,7 +8,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use integration::{Client, Cluster, Etcdctl, Load, PATIENCE, Process, Server, Tools, succeed};
+use integration::{
+    Client, Cluster, Etcdctl, Load, PATIENCE, Process, Relay, Server, Tools, succeed,
+};
 use serde_json::Value;
 
 /// A cluster, our `etcdctl`, and the target of its backups.
@@ -210,6 +212,19 @@ fn large_changes_are_received_in_fragments() {
         site.save("changes");
         site.verify("");
     }
+}
+
+#[test]
+fn backups_and_single_keep_alives_pass_through_etcds_proxy() {
+    let (mut site, etcd) = (Site::start(), Server::at(Tools::installed().etcd_3_7()));
+    let proxy = Relay::proxy(&etcd, &site.cluster.endpoints(), &[]);
+    site.ctl.endpoints = vec![proxy.url.clone()];
+    let granted = site.run("lease grant 600; put a 1");
+    let lease = granted.split(' ').nth(1).expect("the output names the lease");
+    site.save("first");
+    site.run(&format!("lease keep-alive --once {lease}; put b 1; del a"));
+    site.save("changes");
+    site.verify("");
 }
 
 #[test]

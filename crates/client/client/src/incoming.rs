@@ -1,11 +1,12 @@
-//! The answers of a stream, for the public types that contain one.
+//! The responses of a streaming call, and what keeps them coming.
 
 use std::fmt;
 
 use futures_util::StreamExt;
-use futures_util::stream::Fuse;
+use futures_util::stream::{self, Fuse, Stream};
 use parking_lot::Mutex;
 use services::Messages;
+use tokio::sync::oneshot;
 use tonic::Status;
 
 /// The answers of a stream. The mutex is never locked: it makes the type `Sync`.
@@ -26,4 +27,13 @@ impl<A> fmt::Debug for Incoming<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Incoming").finish_non_exhaustive()
     }
+}
+
+/// Keeps a stream of requests open until the returned sender is dropped. etcd's gRPC proxy cancels
+/// a call as soon as its requests end.
+pub(crate) fn held_open<R: Send + 'static>(
+    requests: impl Stream<Item = Result<R, Status>> + Send + 'static,
+) -> (Messages<R>, oneshot::Sender<()>) {
+    let (holder, dropped) = oneshot::channel();
+    (Box::pin(requests.chain(stream::pending()).take_until(dropped)), holder)
 }

@@ -9,14 +9,14 @@ use proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use services::{Caller, Messages};
+use services::Caller;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
-use crate::incoming::Incoming;
+use crate::incoming::{Incoming, held_open};
 use crate::keeper::Keeper;
 use crate::pool::Link;
 
@@ -83,7 +83,7 @@ impl Client {
     /// every call.
     pub async fn keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
         let renew = |link: Arc<Link>, caller: Caller, request: LeaseKeepAliveRequest| async move {
-            let requests: Messages<LeaseKeepAliveRequest> = Box::pin(stream::iter([Ok(request)]));
+            let (requests, _holder) = held_open(stream::iter([Ok(request)]));
             let opening = link.services.lease.lease_keep_alive(&caller, requests);
             let mut answers = Incoming::new(opening.await?);
             let answer = answers.message().await?;

@@ -5,20 +5,21 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
-use services::Messages;
+use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::Watch;
 use super::session::{ending, receive};
 use crate::client::Client;
 use crate::error::{Error, description};
-use crate::incoming::Incoming;
+use crate::incoming::{Incoming, held_open};
 
 /// The responses of one watch. The member sends them only as fast as they are read. The watch ends
 /// when this value is dropped.
 #[derive(Debug)]
 pub struct Fragments {
     answers: Incoming<WatchResponse>,
+    _holder: oneshot::Sender<()>,
 }
 
 impl Fragments {
@@ -67,24 +68,22 @@ impl Client {
         let create = RequestUnion::CreateRequest(WatchCreateRequest { fragment: true, ..watch.0 });
         let request = WatchRequest { request_union: Some(create) };
         let client = self.with_timeout(None);
-        let answers = client.call(request, |link, caller, request| async move {
+        let opening = client.call(request, |link, caller, request| async move {
             let progress = stream::unfold((), move |()| async move {
                 tokio::time::sleep(progress_every?).await;
                 let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
                 Some((Ok(WatchRequest { request_union }), ()))
             });
-            // A watch continues after the last request of its stream.
-            let requests: Messages<WatchRequest> =
-                Box::pin(stream::iter([Ok(request)]).chain(progress.fuse()));
+            let (requests, _holder) = held_open(stream::iter([Ok(request)]).chain(progress.fuse()));
             let mut answers = Incoming::new(link.services.watch.watch(&caller, requests).await?);
             match answers.message().await? {
                 // As a status, the rejection of an expired token causes a retry with a new one.
                 Some(first) if first.canceled => {
                     Err(Status::cancelled(description(&first.cancel_reason)))
                 }
-                _ => Ok(answers),
+                _ => Ok(Fragments { answers, _holder }),
             }
         });
-        Ok(Fragments { answers: answers.await? })
+        opening.await
     }
 }
