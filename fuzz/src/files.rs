@@ -1,4 +1,4 @@
-//! Files: etcd's log, bbolt's databases, and the manifests of backups.
+//! Files: etcd's log, bbolt's databases, backup manifests, time maps and redo files.
 
 use std::io::Write;
 use std::path::Path;
@@ -225,4 +225,20 @@ pub(crate) fn check_time_map(input: &[u8]) -> bool {
         assert!(times.second_of(probe).is_none_or(|at| map.samples().any(|it| it.second == at)));
     }
     !input.is_empty() && map.as_bytes() == input
+}
+
+/// The changes of a redo record, without the checksum that would reject every mutation.
+pub(crate) fn redo_record(random: &mut Rng) -> Vec<u8> {
+    let changes = (0..random.u8(1..5)).flat_map(|_| {
+        let key = vec![random.u8(..); random.usize(1..20)];
+        let value = random.bool().then(|| vec![b'v'; random.usize(..20)]);
+        backend_lsm::fuzzing::encode_change(&key, value.as_deref())
+    });
+    changes.collect()
+}
+
+/// Valid changes have only one encoding.
+pub(crate) fn check_redo_record(input: &[u8]) -> bool {
+    let again = backend_lsm::fuzzing::reencode_changes(input);
+    again.inspect(|again| assert_eq!(again, input)).is_some()
 }

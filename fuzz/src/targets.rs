@@ -15,6 +15,7 @@ pub const TARGETS: &[Target] = &[
     target("json", requests::json, requests::check_json),
     target("manifests", files::manifest, files::check_manifest),
     target("native-peers", peers::native_stream, peers::check_native_stream),
+    target("redo", files::redo_record, files::check_redo_record),
     target("revocations", certificates::revocations, tls::fuzzing::is_revocation_list),
     target("time-maps", files::time_map, files::check_time_map),
     target("timelines", peers::timeline, peers::check_timeline),

@@ -758,6 +758,7 @@ const LAYERS: &[Layer] = &[
             "crates/api/gateway",
             "crates/api/v2",
             "crates/backend/contract",
+            "crates/backend/lsm",
             "crates/client/backup",
             "crates/core/node",
             "crates/core/recovery",

@@ -92,6 +92,8 @@ mod engine;
 mod fault;
 mod file;
 mod fill;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod index;
 mod manifest;
 mod memtable;

@@ -93,7 +93,7 @@ fn move_into_place(next: &Path, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn encode(versions: &[Record<'_>], seed: &mut u64) -> Vec<u8> {
+pub(crate) fn encode(versions: &[Record<'_>], seed: &mut u64) -> Vec<u8> {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the memtable is small");
     let mut changes = Vec::new();
     for Record { key, value, .. } in versions {
@@ -107,14 +107,14 @@ fn encode(versions: &[Record<'_>], seed: &mut u64) -> Vec<u8> {
     [&length(&changes).to_le_bytes()[..], &seed.to_le_bytes(), &changes].concat()
 }
 
-fn next_record(bytes: &mut Bytes, seed: &mut u64) -> Option<Bytes> {
+pub(crate) fn next_record(bytes: &mut Bytes, seed: &mut u64) -> Option<Bytes> {
     let (length, checksum) = (bytes.try_get_u32_le().ok()?, bytes.try_get_u64_le().ok()?);
     let record = take(bytes, length)?;
     *seed = xxh3_64_with_seed(&record, *seed);
     (*seed == checksum).then_some(record)
 }
 
-fn decode(mut record: Bytes) -> Option<Vec<Change>> {
+pub(crate) fn decode(mut record: Bytes) -> Option<Vec<Change>> {
     let mut changes = Vec::new();
     while let Ok(id) = record.try_get_u8() {
         let length = record.try_get_u32_le().ok()?;
@@ -136,32 +136,5 @@ fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
         result => result,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The checksum would hide the parser of changes from a test that damages files.
-    #[test]
-    fn mutated_changes_are_rejected_or_encode_to_the_same_bytes() {
-        let values = [Some(&b"value"[..]), Some(&[]), None];
-        let valid =
-            encode(&values.map(|value| Record { key: b"\x01key", seqno: 0, value }), &mut 0);
-        let (mut random, mut accepted) = (fastrand::Rng::with_seed(1), 0);
-        for _ in 0..20_000 {
-            let mut input = valid[12..random.usize(13..=valid.len())].to_vec();
-            let at = random.usize(..input.len());
-            input[at] = random.u8(..) >> random.u8(..8);
-            let Some(changes) = decode(input.clone().into()) else { continue };
-            let again = changes.iter().flat_map(|(table, key, value)| {
-                let key = &[&[table.id], &key[..]].concat();
-                encode(&[Record { key, seqno: 0, value: value.as_deref() }], &mut 0).split_off(12)
-            });
-            assert_eq!(Vec::from_iter(again), input);
-            accepted += 1;
-        }
-        assert!((100..10_000).contains(&accepted), "{accepted}");
     }
 }

@@ -80,6 +80,24 @@ fn the_library_and_this_tree_take_turns_on_one_directory() {
     }
 }
 
+#[test]
+fn a_merge_keeps_the_redo_file_valid() {
+    let holder = tempfile::tempdir().expect("there is room for a directory");
+    let (folder, merging) = parts(holder.path(), 1 << 20, || u64::MAX);
+    let tree = Tree::create(folder, merging).expect("the tree is created");
+    for value in 0..=10 {
+        let mut batch = Batch::new();
+        batch.put(TABLES[0], vec![0], vec![value]);
+        tree.flush().and_then(|()| tree.write(batch)).expect("it is written");
+    }
+    assert_eq!(tree.append_to_redo(), Ok(true));
+    assert_eq!(tree.merge(WasteLimit::Minimal), Ok(Merged::Some));
+    drop(tree);
+    let (folder, merging) = parts(holder.path(), 1 << 20, || u64::MAX);
+    let tree = Tree::open(folder, merging).expect("the tree opens");
+    assert_eq!(content(&tree), BTreeMap::from([(vec![1, 0], vec![10])]));
+}
+
 fn content(tree: &Tree) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let (view, all, mut found) = (tree.view(), (Bound::Unbounded, Bound::Unbounded), Vec::new());
     for table in TABLES {

@@ -65,20 +65,6 @@ fn a_redo_file_from_before_a_flush_is_ignored() {
 }
 
 #[test]
-fn merges_keep_the_redo_file_valid() {
-    let (directory, mut engine) = with_redo_file();
-    for number in (5..95).step_by(2) {
-        // Some of these flushes start a merge, which then runs during the incremental sync.
-        engine.sync().expect("it is synced");
-        advance(&engine, number);
-        advance(&engine, number + 1);
-        drop(engine);
-        assert_eq!(stored(directory.path()), [number + 1]);
-        engine = open(directory.path());
-    }
-}
-
-#[test]
 fn damage_at_any_byte_leaves_the_whole_batches_before_it() {
     let (directory, _) = with_redo_file();
     let path = directory.path().join("tree-1/redo");
