@@ -759,3 +759,17 @@ fn a_receipt_follows_requests_without_an_answer() {
     let Some(Effect::Deliver { response, .. }) = world.hub.poll() else { panic!("no receipt") };
     assert!(response.is_receipt && world.said().is_empty());
 }
+
+#[test]
+fn the_ring_keeps_old_events_only_while_there_are_watchers() {
+    let key: &str = "k".repeat(100 << 10).leak();
+    for is_watched in [false, true] {
+        let mut world = World::with_ring(64 << 20);
+        if is_watched {
+            world.create(create("other", "", 0));
+        }
+        world.put_each(repeat_n(key, 30));
+        let is_kept = |at: usize| Arc::strong_count(&world.history[at]) > 1;
+        assert_eq!([is_kept(0), is_kept(29)], [is_watched, true]);
+    }
+}

@@ -19,7 +19,7 @@ use consensus::suite::{self, Image};
 use consensus::{Config, Consensus, Effect, Message, WriteTicket};
 use units::{ConfState, Entry, HardState, Index, NodeId, Term, Time};
 
-use super::Raft;
+use super::{Raft, SPARE_CACHED_BYTES};
 use crate::leading::RoleState;
 
 /// How often each kind of event may happen.
@@ -307,5 +307,29 @@ fn a_heartbeat_commits_no_entry_that_the_leader_may_have_replaced() {
         let body = consensus::Body::Heartbeat { commit: Index(2), context: bytes::Bytes::new() };
         raft.step(Time::ZERO, Message { from: leader, to: me, term: Some(Term(2)), body });
         assert_eq!(raft.state.commit, Index(committed));
+    }
+}
+
+#[test]
+fn large_entries_stay_cached_until_every_peer_has_them() {
+    let deliver_to = |mut world: World, ids: &[NodeId]| {
+        while let Some(at) = world.network.iter().position(|(_, sent)| ids.contains(&sent.to)) {
+            let (_, message) = world.network.remove(at);
+            world = world.deliver(&message);
+        }
+        world
+    };
+    let allowed = Allowed { timeouts: 0, proposals: 0, crashes: 0, doubled: 0, slow_disks: false };
+    let mut world = World::new(allowed);
+    let leader = &mut world.member(0).machine;
+    leader.handle_timeout(leader.deadline().expect("a voter has a timer"));
+    world = deliver_to(world.settle(0), &ids());
+    let leader = &mut world.member(0).machine;
+    let command = "x".repeat(SPARE_CACHED_BYTES).into();
+    assert_eq!(leader.propose(leader.now, Vec::from([command])), Ok(()));
+    for (reached, is_cached) in [(2, true), (3, false)] {
+        world = deliver_to(world.settle(0), &ids()[..reached]);
+        assert_eq!(world.committed.len(), 2);
+        assert_eq!(world.members[0].machine.log.cached_bytes() > SPARE_CACHED_BYTES, is_cached);
     }
 }
