@@ -98,7 +98,8 @@ async fn compare(member: &Client, restored: Restored) -> Result<Verified, Error>
     {
         return Err(Error::new(format!(
             "backup {} differs from the cluster: its HashKV at revision {revision} is {hash} \
-             instead of {expected}; save a new backup with --full",
+             instead of {expected}; save a new backup with --full, unless the cluster is an etcd \
+             that was restored with --bump-revision, whose hash always differs",
             backup.number
         )));
     }
