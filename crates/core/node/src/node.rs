@@ -700,7 +700,7 @@ impl Node {
         // The status is a copy of the whole state, so it is requested only if the trim depends on
         // it.
         if self.snapshots.has_arrived() {
-            self.snapshots.settle(self.now, &self.consensus.status().peers);
+            self.snapshots.settle(self.now, self.applied, &self.consensus.status().peers);
         }
         // The entries of a cache are applied before it has synced them, and no peer needs them.
         let synced = (!self.policy.logs_are_durable).then(|| self.consensus.status().persisted);

@@ -17,6 +17,10 @@ pub const SNAPSHOTS_SENDING_MAX: usize = 4;
 /// its installation (etcd's number).
 const INSTALLING_MIN: Duration = Duration::from_secs(30);
 
+/// How long the log is kept after the installation for a peer whose lag does not shrink. A peer
+/// that is slower than the writes must not fill the leader's disk.
+const STAGNATION_MAX: Duration = Duration::from_secs(30);
+
 /// The state of all snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
@@ -24,7 +28,7 @@ pub(crate) struct Snapshots {
     wanted: VecDeque<NodeId>,
     /// The peers for which a snapshot is being taken or sent.
     sending: BTreeMap<NodeId, Option<Taken>>,
-    /// The peers that have received a snapshot and must install it.
+    /// The peers that have received a snapshot, and must install it and catch up.
     arrived: BTreeMap<NodeId, Arrived>,
     installing: Option<SpoolTicket>,
 }
@@ -39,7 +43,10 @@ struct Taken {
 /// A snapshot that a peer has received.
 #[derive(Clone, Copy, Debug)]
 struct Arrived {
+    /// The peer needs the entries after this index.
     at: Index,
+    /// The fewest entries that the peer has lacked since it installed the snapshot.
+    lag_min: u64,
     /// Until when the log is kept for the peer. Installing a snapshot takes about as long as
     /// sending it, so the peer has that much time. With a fixed time, a peer could never catch up
     /// with a large state under load.
@@ -81,7 +88,7 @@ impl Snapshots {
         let Some(place) = self.sending.remove(&to) else { return false };
         if let Some(Taken { at, when }) = place.filter(|_| arrived) {
             let until = now + INSTALLING_MIN.max(now.0.saturating_sub(when.0));
-            self.arrived.insert(to, Arrived { at, until });
+            self.arrived.insert(to, Arrived { at, lag_min: u64::MAX, until });
         }
         true
     }
@@ -94,23 +101,29 @@ impl Snapshots {
         mem::take(&mut self.wanted)
     }
 
-    /// Whether the log is kept for peers that install a snapshot. [`settle`](Self::settle) updates
-    /// this.
+    /// Whether the log is kept for peers that have received a snapshot. [`settle`](Self::settle)
+    /// updates this.
     pub(crate) fn has_arrived(&self) -> bool {
         !self.arrived.is_empty()
     }
 
-    /// Stops keeping the log for peers that have installed their snapshot, have run out of time, or
-    /// were removed.
-    pub(crate) fn settle(&mut self, now: Time, peers: &[PeerStatus]) {
+    /// Stops keeping the log for peers that have run out of time or were removed. A peer that has
+    /// installed its snapshot still lacks all writes since, so it gets more time while it gains on
+    /// the `applied` index.
+    pub(crate) fn settle(&mut self, now: Time, applied: Index, peers: &[PeerStatus]) {
         self.arrived.retain(|to, arrived| {
-            let peer = peers.iter().find(|peer| peer.id == *to);
-            now < arrived.until && peer.is_some_and(|peer| peer.matched < arrived.at)
+            let Some(peer) = peers.iter().find(|peer| peer.id == *to) else { return false };
+            let lag = applied.0.saturating_sub(peer.matched.0);
+            if peer.matched >= arrived.at && lag < arrived.lag_min {
+                (arrived.lag_min, arrived.until) = (lag, now + STAGNATION_MAX);
+            }
+            arrived.at = arrived.at.max(peer.matched);
+            now < arrived.until
         });
     }
 
-    /// The lowest position of all snapshots that are being sent or installed. The log after it must
-    /// be kept, or the receiver would need another snapshot at once.
+    /// The index after which the log must be kept for the receivers of snapshots, or they would
+    /// need another snapshot at once.
     pub(crate) fn lowest(&self) -> Option<Index> {
         let sending = self.sending.values().flatten().map(|taken| taken.at);
         sending.chain(self.arrived.values().map(|arrived| arrived.at)).min()
