@@ -228,6 +228,24 @@ fn backups_and_single_keep_alives_pass_through_etcds_proxy() {
 }
 
 #[test]
+fn a_proxy_with_a_namespace_allows_only_full_backups() {
+    for server in [Server::under_test(), &Server::at(Tools::installed().etcd_3_7())] {
+        let mut site = Site::start();
+        let proxy = Relay::proxy(server, &site.cluster.endpoints(), &["--namespace=/team/"]);
+        site.run("put outside 1");
+        site.ctl.endpoints = vec![proxy.url.clone()];
+        site.save("first");
+        site.run("put a 1");
+        site.refuses("save", "a proxy with --namespace");
+        site.backup("save --full");
+        site.ctl.endpoints = site.cluster.endpoints();
+        site.run("put outside 2; compaction --physical 2");
+        site.backup("save");
+        site.verify("");
+    }
+}
+
+#[test]
 fn older_releases_of_etcd_are_saved() {
     for (release, kind) in [("3.4.23", "auth_unknown"), ("3.5.1", "changes")] {
         let site = Site::of_etcd(Tools::installed().etcd(release));

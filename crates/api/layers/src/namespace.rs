@@ -68,17 +68,23 @@ impl Prefix {
     }
 
     pub(crate) fn add_to_range(&self, key: &mut Bytes, end: &mut Bytes) -> Result<(), Status> {
+        self.add_to_end(end);
+        self.add_to_key(key)
+    }
+
+    fn add_to_end(&self, end: &mut Bytes) {
         if end[..] == [0] {
             *end = self.0.end.clone();
         } else if !end.is_empty() {
             self.add(end);
         }
-        self.add_to_key(key)
     }
 
     fn add_to_txn(&self, txn: &mut pb::TxnRequest) -> Result<(), Status> {
         for compare in &mut txn.compare {
-            self.add_to_range(&mut compare.key, &mut compare.range_end)?;
+            // etcd's proxy accepts an empty key here, and backups detect a namespace by that.
+            self.add(&mut compare.key);
+            self.add_to_end(&mut compare.range_end);
         }
         for operation in txn.success.iter_mut().chain(&mut txn.failure) {
             match &mut operation.request {

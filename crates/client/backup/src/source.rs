@@ -6,7 +6,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use client::{Client, Code, Download, Get, Keys, Reason, Watch};
+use client::{Client, Code, Compare, Download, Get, Keys, Reason, Relation, Txn, Watch};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use prost::Message;
@@ -40,6 +40,8 @@ pub(crate) struct Source {
     client: Client,
     /// The revision of the cluster when the backup began.
     revision: i64,
+    /// Whether a proxy shows only a namespace to reads and watches. Snapshots still have all keys.
+    has_namespace: bool,
     pub(crate) origin: Origin,
     pub(crate) provenance: Provenance,
     pub(crate) facts: BackupFactsResponse,
@@ -132,7 +134,8 @@ impl Source {
             peer_urls: facts.peer_urls.clone(),
             ..Provenance::default()
         };
-        Ok(Self { client, revision: header.revision, origin, provenance, facts })
+        let has_namespace = !client.endpoints().is_empty() && has_namespace(&client).await?;
+        Ok(Self { client, revision: header.revision, has_namespace, origin, provenance, facts })
     }
 
     /// What the cluster is to a backup, by the history IDs of release 0.1.3.
@@ -243,6 +246,11 @@ impl Source {
         file: &PendingFile,
         previous: &Manifest,
     ) -> Result<Option<Contents>, Error> {
+        if self.has_namespace {
+            return Err(Error::new(
+                "the endpoint is a proxy with --namespace, which hides changes from an incremental \
+                 backup; use a member's endpoint, or pass --full".to_owned()));
+        }
         let hash = self.hash(0, HashInput::Cached).await?;
         let (revision, time) = (hash.hash_revision, Timestamp::now());
         let leases = self.leases().await?;
@@ -330,9 +338,9 @@ impl Source {
         Ok(leases)
     }
 
-    /// Returns `None` if there is no key, or if the revision is compacted.
+    /// Returns `None` if there is no key, the revision is compacted, or a namespace hides the key.
     async fn sample(&self, key: Option<&[u8]>, revision: i64) -> Result<Option<Sample>, Error> {
-        let Some(key) = key else { return Ok(None) };
+        let Some(key) = key.filter(|_| !self.has_namespace) else { return Ok(None) };
         let get = Get::new(Keys::one(key.to_vec())).revision(revision);
         Ok(unless_compacted(self.client.get(get).await)?.map(|answer| {
             let record = answer.kvs.first().map(Message::encode_to_vec).unwrap_or_default();
@@ -365,6 +373,14 @@ impl Source {
             answer.hash_revision = if revision == 0 { newest } else { revision };
         }
         Ok(answer)
+    }
+}
+
+/// A member rejects a comparison of the empty key, but a proxy adds its namespace to the key first.
+async fn has_namespace(client: &Client) -> Result<bool, client::Error> {
+    match client.txn(Txn::new().when([Compare::version("", Relation::Equal, 0)])).await {
+        Err(error) if error.reason() == Reason::EmptyKey => Ok(false),
+        response => response.map(|_| true),
     }
 }
 
