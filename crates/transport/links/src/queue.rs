@@ -14,8 +14,8 @@ use crate::Meter;
 /// The most frames that wait in one lane. etcd's streams have the same limit.
 const FRAMES_MAX: usize = 4096;
 
-/// The most bytes that wait in one lane. A leader has at most a few hundred messages of up to 1 MiB
-/// in flight to a peer. A connection that does not send even a few dozen of them is stuck.
+/// The most bytes that wait in one lane. This must be well above what a leader has in flight to a
+/// peer, so that a slow connection drops no entries.
 const BYTES_MAX: usize = 64 << 20;
 
 /// The most frames in one batch. Many small frames then need one write, and the receiver still gets

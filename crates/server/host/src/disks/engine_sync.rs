@@ -175,6 +175,7 @@ impl EngineSync {
                 Ok(()) => {
                     *durable = Some(index);
                     self.durable_index.store(index.0, Ordering::Relaxed);
+                    self.queues.post(Event::Durable { index });
                     if self.is_snapshot_due(index) {
                         self.snapshot_index.store(index.0, Ordering::Relaxed);
                         // The synced engine is the snapshot. Tools wait for etcd's line.
@@ -185,8 +186,6 @@ impl EngineSync {
                 Err(fault) => return Err(fault.into()),
             }
         }
-        // Even without new entries, the log may no longer have to wait for a peer.
-        self.queues.post(Event::Durable { index });
         Ok(true)
     }
 }
