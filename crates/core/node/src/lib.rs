@@ -17,7 +17,8 @@
 //! - A read is done only when the published state contains every write that completed before the
 //!   read began.
 //! - The log is trimmed only up to the engine's durable index, and keeps the entries that the
-//!   receiver of a snapshot needs while it catches up. With a journal, the applied index is enough.
+//!   receiver of a snapshot needs while it catches up, if the disk has room. With a journal, the
+//!   applied index is enough.
 //! - A configuration change takes effect when the state machine has applied and accepted it.
 //! - A proposal is committed at most once. It is repeated only if no earlier attempt can ever be
 //!   committed.

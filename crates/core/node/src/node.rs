@@ -191,11 +191,7 @@ impl Node {
                 self.consensus.entries_read(self.now, first, entries);
             }
             Event::Floor { position } => self.set_floor(position),
-            Event::FreeSpace { bytes } => {
-                // The entries that consensus has accepted must be counted first.
-                self.drain();
-                self.admission.allowance.renew(bytes);
-            }
+            Event::FreeSpace { bytes } => self.set_free_space(bytes),
             Event::HastenElection { by } => self.consensus.hasten_election(self.now, by),
             Event::Intake(intake) => self.set_intake(intake),
             Event::PeerDown { peer } => self.peer_down(peer),
@@ -693,6 +689,17 @@ impl Node {
         self.effects.extend(done.into_iter().map(|ticket| Effect::ReadDone { ticket }));
     }
 
+    fn set_free_space(&mut self, bytes: u64) {
+        // The entries that consensus has accepted must be counted first.
+        self.drain();
+        self.admission.allowance.renew(bytes);
+        self.trim.free_bytes = bytes;
+        // Without writes, no other event would end that wait.
+        if self.trim.waits_for_peer {
+            self.trim();
+        }
+    }
+
     fn trim(&mut self) {
         if self.snapshots.is_installing() || !self.trim.is_due() {
             return;
@@ -704,7 +711,9 @@ impl Node {
         }
         // The entries of a cache are applied before it has synced them, and no peer needs them.
         let synced = (!self.policy.logs_are_durable).then(|| self.consensus.status().persisted);
-        if let Some(marker) = self.trim.due(synced.or(self.snapshots.lowest())) {
+        let needed = self.snapshots.lowest(self.trim.oldest_affordable());
+        self.trim.waits_for_peer = needed.is_some();
+        if let Some(marker) = self.trim.due(synced.or(needed)) {
             self.effects.push_back(Effect::Trim { marker });
         }
     }

@@ -123,10 +123,13 @@ impl Snapshots {
     }
 
     /// The index after which the log must be kept for the receivers of snapshots, or they would
-    /// need another snapshot at once.
-    pub(crate) fn lowest(&self) -> Option<Index> {
+    /// need another snapshot at once. Those that are behind `oldest` do not count.
+    pub(crate) fn lowest(&self, oldest: Index) -> Option<Index> {
         let sending = self.sending.values().flatten().map(|taken| taken.at);
-        sending.chain(self.arrived.values().map(|arrived| arrived.at)).min()
+        sending
+            .chain(self.arrived.values().map(|arrived| arrived.at))
+            .filter(|at| *at >= oldest)
+            .min()
     }
 
     /// Records that a received snapshot is being installed.

@@ -9,6 +9,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
+use core::iter;
 
 use consensus::Marker;
 use units::{ConfState, Index, Position};
@@ -49,6 +50,10 @@ pub(crate) struct Trim {
     trimmed: Point,
     /// The point of an unfinished trim.
     running: Option<Point>,
+    /// The free space at the last check of the disk.
+    pub(crate) free_bytes: u64,
+    /// Whether the receiver of a snapshot limited the last attempt to trim.
+    pub(crate) waits_for_peer: bool,
 }
 
 /// A position at which a trim may end.
@@ -68,7 +73,16 @@ impl Trim {
         let head = Point { position: applied.position, conf_state, bytes: 0 };
         let trimmed = Point { position: log, ..head.clone() };
         let points = VecDeque::from([head.clone()]);
-        Self { policy, points, head, durable: Index(0), trimmed, running: None }
+        Self {
+            policy,
+            points,
+            head,
+            durable: Index(0),
+            trimmed,
+            running: None,
+            free_bytes: u64::MAX,
+            waits_for_peer: false,
+        }
     }
 
     /// Records that entries with this many bytes were applied, up to the position.
@@ -105,6 +119,14 @@ impl Trim {
     /// Whether a trim is due, if no peer needs the entries.
     pub(crate) fn is_due(&self) -> bool {
         self.next(self.durable).is_some()
+    }
+
+    /// The lowest index after which the log may be kept for a peer. Those entries take at most half
+    /// as much space as is still free, so that one slow peer does not stop the cluster's writes.
+    pub(crate) fn oldest_affordable(&self) -> Index {
+        let fits = |point: &&Point| self.head.bytes - point.bytes <= self.free_bytes / 2;
+        let oldest = iter::once(&self.trimmed).chain(&self.points).find(fits);
+        oldest.unwrap_or(&self.head).position.index
     }
 
     /// The marker for a trim, if one is due. It is not above `limit`.

@@ -15,7 +15,7 @@
 //! bound from=2 term=2 number=1 [life=7] propose   a message with a binding
 //! persisted 3 | unreachable 2 | entries 5 | hasten 800
 //! applied 5 4=accepted | durable 5 | trimmed | floor 5
-//! intake closed | intake open
+//! intake closed | intake open | free-space 1000
 //! snapshot from=2 at=9 spool=1 [term=1] [wanted] | installed
 //! taken to=2 at=9 | sent to=2 arrived
 //! time 500                                 advances the clock by so many milliseconds
@@ -174,6 +174,7 @@ impl Driver {
                 Event::Receive { from, frame: Bytes::copy_from_slice(text.as_bytes()) }
             }
             "persisted" => Event::Persisted { ticket: WriteTicket(position(args)?) },
+            "free-space" => Event::FreeSpace { bytes: position(args)? },
             "intake" => Event::Intake(intake(args.next_pos().ok_or("the intake is missing")?)?),
             "hasten" => Event::HastenElection { by: Duration::from_millis(position(args)?) },
             "unreachable" => Event::Unreachable { peer: NodeId(position(args)?) },
