@@ -246,6 +246,19 @@ fn a_proxy_with_a_namespace_allows_only_full_backups() {
 }
 
 #[test]
+fn a_backup_waits_at_its_users_rate_limit() {
+    let mut site = Site::start();
+    site.run("user add root:p; user grant-role root root; user add b:p; user grant-role b root");
+    site.run("lease grant 600; limit set b --requests-per-second=5; auth enable");
+    for kind in ["first", "changes"] {
+        site.ctl.flags = vec!["--user=root:p".to_owned()];
+        site.run("put a 1");
+        site.ctl.flags = vec!["--user=b:p".to_owned()];
+        site.save(kind);
+    }
+}
+
+#[test]
 fn older_releases_of_etcd_are_saved() {
     for (release, kind) in [("3.4.23", "auth_unknown"), ("3.5.1", "changes")] {
         let site = Site::of_etcd(Tools::installed().etcd(release));

@@ -86,6 +86,7 @@ impl Source {
     }
 
     async fn connect(client: Client, wanted: BackupFactsRequest) -> Result<Self, Error> {
+        let client = client.waiting_at_rate_limit();
         // After a linearizable read, the member has applied all acknowledged writes.
         let header = client.get(Get::new("backup").count_only()).await?.header.unwrap_or_default();
         let auth = match client.auth_status().await {

@@ -30,6 +30,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Limit of attempts at one call, as in etcd's clients. It ends calls that have no timeout.
 const ATTEMPTS_MAX: usize = 100;
 
+/// The pauses of a call at a rate limit. They add up to a minute, in which even the lowest limit
+/// admits a few dozen concurrent calls.
+const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
+const RATE_LIMIT_PAUSES_MAX: usize = 600;
+
 /// Makes one attempt at a member, and puts its answer into an [`AnswerSlot`].
 pub(crate) type Attempt<'a> =
     &'a (dyn Fn(Arc<Link>, Caller) -> BoxFuture<'a, Result<(), Status>> + Sync);
@@ -154,7 +159,7 @@ impl Client {
     }
 
     async fn call_as_user(&self, repeat: Repeat, attempt: Attempt<'_>) -> Result<(), Error> {
-        let (deadline, mut renewals) = (self.deadline(), 0);
+        let (mut deadline, mut renewals, mut pauses) = (self.deadline(), 0, 0);
         loop {
             let token = self.tokens.get(deadline).await?;
             let (caller, deadlines) = (self.caller(&token), Deadlines::both(deadline));
@@ -162,6 +167,11 @@ impl Client {
                 Ok(()) => return Ok(()),
                 Err(failure) => Error::from(failure),
             };
+            if self.waits_at_rate_limit && pauses < RATE_LIMIT_PAUSES_MAX && is_rate_limit(&error) {
+                time::sleep(RATE_LIMIT_PAUSE).await;
+                (deadline, pauses) = (self.deadline(), pauses + 1);
+                continue;
+            }
             if renewals == RENEWALS_MAX || !self.tokens.allows_retry(&error) {
                 return Err(error);
             }
@@ -262,6 +272,11 @@ impl Pool {
         }
         attempt.await
     }
+}
+
+/// Only the text tells a user's rate limit from the other causes of `ResourceExhausted`.
+fn is_rate_limit(error: &Error) -> bool {
+    matches!(error, Error::Refused { message, .. } if message.ends_with("requests per second"))
 }
 
 /// The output of an attempt, or `None` if a deadline passes first.

@@ -66,6 +66,7 @@ pub struct Client {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) require_leader: bool,
+    pub(crate) waits_at_rate_limit: bool,
     /// For requests that continue after their callers have gone.
     pub(crate) runtime: Handle,
     pub(crate) unfinished: Unfinished,
@@ -127,6 +128,7 @@ impl Client {
             tokens,
             timeout: options.timeout,
             require_leader: false,
+            waits_at_rate_limit: false,
             runtime: Handle::current(),
             unfinished: Unfinished::default(),
             options: Arc::new(options),
@@ -186,6 +188,12 @@ impl Client {
     /// The same client with another timeout.
     pub fn with_timeout(&self, timeout: Option<Duration>) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// The same client, whose calls wait for up to a minute while the user is at its rate limit.
+    /// That time does not count toward the timeout.
+    pub fn waiting_at_rate_limit(&self) -> Self {
+        Self { waits_at_rate_limit: true, ..self.clone() }
     }
 
     /// The same client for another user. It shares the connections, but not the tokens and the
