@@ -1,4 +1,4 @@
-//! The responses of a streaming call, and what keeps them coming.
+//! The request and response streams of a streaming call.
 
 use std::fmt;
 

@@ -694,7 +694,7 @@ impl Node {
         self.drain();
         self.admission.allowance.renew(bytes);
         self.trim.free_bytes = bytes;
-        // Without writes, no other event would end that wait.
+        // Without writes, no other event retries a trim that waits for a peer.
         if self.trim.waits_for_peer {
             self.trim();
         }
