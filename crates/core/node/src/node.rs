@@ -83,6 +83,8 @@ pub struct Node {
     membership: Membership,
     snapshots: Snapshots,
     trim: Trim,
+    /// See [`Self::leaving_free`].
+    space_margin: u64,
     /// The index after which the log begins for consensus: the last trim, or a floor above it.
     hidden: Index,
     applied: Index,
@@ -152,6 +154,7 @@ impl Node {
             applied: start.applied.position.index,
             hidden: start.log.index,
             trim: Trim::new(config.trim, start.applied, start.log),
+            space_margin: 0,
             applying: VecDeque::new(),
             opening: Position::default(),
             offered: None,
@@ -175,6 +178,12 @@ impl Node {
     #[must_use]
     pub fn distrusting(self) -> Self {
         Self { trust: Some(Trust::default()), ..self }
+    }
+
+    /// Keeps the log for a slow peer out of this many bytes of each [`Event::FreeSpace`].
+    #[must_use]
+    pub fn leaving_free(self, bytes: u64) -> Self {
+        Self { space_margin: bytes, ..self }
     }
 
     /// Handles an event.
@@ -693,7 +702,7 @@ impl Node {
         // The entries that consensus has accepted must be counted first.
         self.drain();
         self.admission.allowance.renew(bytes);
-        self.trim.free_bytes = bytes;
+        self.trim.free_bytes = bytes.saturating_sub(self.space_margin);
         // Without writes, no other event retries a trim that waits for a peer.
         if self.trim.waits_for_peer {
             self.trim();

@@ -50,7 +50,7 @@ pub(crate) struct Trim {
     trimmed: Point,
     /// The point of an unfinished trim.
     running: Option<Point>,
-    /// The free space at the last check of the disk.
+    /// The free space at the last check of the disk, less the node's margin.
     pub(crate) free_bytes: u64,
     /// Whether the receiver of a snapshot limited the last attempt to trim.
     pub(crate) waits_for_peer: bool,

@@ -169,7 +169,8 @@ fn launch(
     // another start or another member again, so it is drawn like the ids of requests.
     let first_read = ReadTicket(ids.draw());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
-    let node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
+    let node = Node::new(node, node::Start { applied, log }, machine_of_consensus)
+        .leaving_free(space.low_threshold());
     let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
     if let Some(timeline) = published.enforced_timeline(identity.node) {
         node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));

@@ -86,7 +86,7 @@ impl Driver {
         let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
         script.lock().timing = words.contains(&"timed").then_some(timing);
         let config = Config { id: SELF, first_read: ReadTicket(1), trim };
-        let node = Node::new(config, Start { applied, log }, Box::new(scripted));
+        let node = Node::new(config, Start { applied, log }, Box::new(scripted)).leaving_free(100);
         let node = if words.contains(&"without-binding") { node.without_binding() } else { node };
         Self { now: Time::ZERO, node, script, trims: Vec::new(), installs: Vec::new() }
     }

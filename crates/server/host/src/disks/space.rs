@@ -129,6 +129,11 @@ impl Space {
         changed
     }
 
+    /// The free bytes below which requests that take space are refused.
+    pub(crate) fn low_threshold(&self) -> u64 {
+        self.disks.iter().map(|disk| gauge::low(disk.room)).max().unwrap_or(0)
+    }
+
     /// Bytes that entries may take, by the last check.
     fn usable(&self) -> u64 {
         self.disks.iter().map(|disk| gauge::usable(disk.room)).min().unwrap_or(u64::MAX)

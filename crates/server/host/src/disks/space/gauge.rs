@@ -79,7 +79,7 @@ pub(crate) fn reserve(room: DiskSpace) -> u64 {
     SpaceLimits::of(room.total).reserve
 }
 
-fn low(room: DiskSpace) -> u64 {
+pub(crate) fn low(room: DiskSpace) -> u64 {
     SpaceLimits::of(room.total).low
 }
 
