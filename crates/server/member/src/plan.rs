@@ -110,9 +110,9 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 const LIMITS: Limits = Limits {
     message_bytes_max: 1 << 20,
     inflight_messages_max: 512,
-    // Half of a transport's queue. If the window overflowed that, the leader would resend the whole
-    // window after each dropped message, and a slow link would carry little else.
-    inflight_bytes_max: 32 << 20,
+    // If the window overflowed a transport's queue, the leader would resend the whole window after
+    // each dropped message, and a slow link would carry little else.
+    inflight_bytes_max: links::LANE_BYTES_MAX / 2,
     uncommitted_bytes_max: 256 << 20,
     cached_bytes_max: 24 << 20,
     apply_bytes_max: 4 << 20,

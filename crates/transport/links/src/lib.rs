@@ -59,7 +59,7 @@ pub use self::options::{CALL_TIMEOUT, CONNECT_TIMEOUT, Options, SNAPSHOT_BYTES_P
 pub use self::peers::{Dialer, LocalMember, Peers};
 pub use self::presence::OpenStream;
 pub use self::question::{NoAnswer, answer};
-pub use self::queue::{BATCH_BYTES_MAX, Outgoing, Queue};
+pub use self::queue::{BATCH_BYTES_MAX, LANE_BYTES_MAX, Outgoing, Queue};
 pub use self::remote::{InboundLink, PeerLink, Remote};
 pub use self::snapshot::{
     IncomingSnapshots, OutgoingSnapshot, PIECE_BYTES_MAX, Piece, SILENCE_MAX,

@@ -16,7 +16,7 @@ const FRAMES_MAX: usize = 4096;
 
 /// The most bytes that wait in one lane. This must be well above what a leader has in flight to a
 /// peer, so that a slow connection drops no entries.
-const BYTES_MAX: usize = 64 << 20;
+pub const LANE_BYTES_MAX: usize = 64 << 20;
 
 /// The most frames in one batch. Many small frames then need one write, and the receiver still gets
 /// the first ones early.
@@ -52,7 +52,7 @@ impl Queue {
     /// Adds a frame. Returns `false` and drops the frame if the queue is full.
     pub fn push(&self, frame: Bytes) -> bool {
         let mut state = self.lock();
-        let full = state.frames.len() == FRAMES_MAX || state.bytes + frame.len() > BYTES_MAX;
+        let full = state.frames.len() == FRAMES_MAX || state.bytes + frame.len() > LANE_BYTES_MAX;
         // An empty queue takes a frame of any length. Otherwise a long one could never be sent.
         if full && !state.frames.is_empty() {
             self.meter.lost(1);

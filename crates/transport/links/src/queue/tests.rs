@@ -3,7 +3,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 
-use super::{BATCH_BYTES_MAX, BATCH_FRAMES_MAX, BYTES_MAX, FRAMES_MAX, Outgoing, Queue};
+use super::{BATCH_BYTES_MAX, BATCH_FRAMES_MAX, FRAMES_MAX, LANE_BYTES_MAX, Outgoing, Queue};
 
 fn next(outgoing: &mut Outgoing) -> Option<Option<usize>> {
     outgoing.next().now_or_never().map(|batch| batch.map(|batch| batch.len()))
@@ -44,7 +44,7 @@ fn a_full_queue_takes_nothing_until_it_is_emptied() {
     assert!(queue.clear());
     assert!(!queue.clear());
     // Bytes are bounded too, but never below one frame.
-    assert!(queue.push(Bytes::from(vec![0; BYTES_MAX + 1])));
+    assert!(queue.push(Bytes::from(vec![0; LANE_BYTES_MAX + 1])));
     assert!(!queue.push(Bytes::from_static(b"x")));
 }
 
