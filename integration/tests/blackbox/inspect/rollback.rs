@@ -37,6 +37,21 @@ fn a_small_rollback_is_one_transaction_and_prints_its_undo() {
 }
 
 #[test]
+fn rollbacks_exports_and_imports_wait_at_a_rate_limit() {
+    let (_cluster, mut ctl) = etcdd();
+    fill(&ctl, (0..8).map(|at| (format!("/{at}"), "v")));
+    let setup = "del / --prefix; user add root:p; user grant-role root root; user add b:p; \
+                 user grant-role b root; limit set b --requests-per-second=2; auth enable";
+    setup.split("; ").for_each(|line| drop(run(&ctl, line)));
+    ctl.flags.push("--user=b:p".to_owned());
+    run(&ctl, "rollback / --rev=2 -y --max-txn-ops=2");
+    let [exported, _] = run(&ctl, "export");
+    assert_eq!(exported.matches("\"key\"").count(), 8, "{exported}");
+    let imported = ctl.output(&["import", "-"], &exported);
+    assert!(imported.status.success(), "{imported:?}");
+}
+
+#[test]
 fn revisions_are_undone_from_the_newest_to_the_oldest() {
     let (_cluster, ctl) = etcdd();
     for line in ["put k 1", "put k 2", "put k 3"] {

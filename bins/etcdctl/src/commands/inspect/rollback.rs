@@ -80,7 +80,7 @@ fn rollback(call: &Call) -> Result<(), Failure> {
     }
     let mut output = Output::new(call)?;
     let mut plan = planning::plan(call)?;
-    let (client, mut tally) = (call.client()?, Tally::new(plan.writes()));
+    let (client, mut tally) = (cluster_client(call)?, Tally::new(plan.writes()));
     if resumed.is_some() {
         call.wait(plan.check_finished(&client, |step| output.stale(&step, &mut tally)))??;
     }
@@ -215,4 +215,9 @@ fn command(call: &Call, words: &[&[u8]]) -> Result<String, Failure> {
         &call.settings()?.shown_flags(),
         &[&[&b"rollback"[..]], &limits[..], words].concat(),
     ))
+}
+
+/// A rate limit must not stop a rollback halfway.
+fn cluster_client(call: &Call) -> Result<client::Client, Failure> {
+    Ok(call.client()?.waiting_at_rate_limit())
 }

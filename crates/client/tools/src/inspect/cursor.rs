@@ -108,7 +108,7 @@ impl View {
         (scope, prefix): (KeyScope, &Bytes),
         revision: i64,
     ) -> Result<Self, ReadError> {
-        let is_current = revision == 0;
+        let (client, is_current) = (client.waiting_at_rate_limit(), revision == 0);
         let mut view = Self { client, name, revision, is_current, scope, cluster_id: 0 };
         // Counting a whole prefix at an old revision can take seconds.
         let first_key = if prefix.is_empty() { Bytes::from_static(&[0]) } else { prefix.clone() };

@@ -128,6 +128,7 @@ pub async fn import(
     mut input: CheckedInput,
     options: ImportOptions,
 ) -> Result<Imported, ImportError> {
+    let client = &client.waiting_at_rate_limit();
     let mut import = Import { client, options, tally: Imported::default() };
     let (mut lines, mut batch, mut bytes) = (input.lines()?, Vec::new(), 0);
     while let Some(record) = lines.next()? {

@@ -9,6 +9,7 @@ use recovery::Timeline;
 use tools::inspect::rollback::{Plan, PlanOptions, RollbackError};
 use tools::inspect::{KeyScope, ReadError, View};
 
+use super::cluster_client;
 use crate::call::{Call, no_answer};
 use crate::commands::backup::{store, with_identities};
 use crate::commands::inspect::{explained, number, read, unread};
@@ -28,7 +29,7 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     }
     if let Some(file) = text_flag(call, "undo")? {
         return call
-            .wait(load(call, file, "undo", &[])?.undo(&call.client()?))?
+            .wait(load(call, file, "undo", &[])?.undo(&cluster_client(call)?))?
             .map_err(failure_of);
     }
     let prefixes = prefixes(call)?;
@@ -37,7 +38,7 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
     let (start, (source, name, revision)) = if call.flags.given("undo-rev") {
         refuse_with(call, "undo-rev", &SOURCE_FLAGS)?;
         let undone: i64 = number(call, "undo-rev", 2..=i64::MAX)?;
-        (undone, (call.client()?, cluster.clone(), undone - 1))
+        (undone, (cluster_client(call)?, cluster.clone(), undone - 1))
     } else {
         (0, source(call, &prefixes[0])?)
     };
@@ -51,8 +52,10 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
         ),
         _ => unread(error),
     })?;
-    let current =
-        read(call, View::open_scoped(call.client()?, cluster, (scope, &prefixes[0]), start))?;
+    let current = read(
+        call,
+        View::open_scoped(cluster_client(call)?, cluster, (scope, &prefixes[0]), start),
+    )?;
     eprintln!(
         "Planning a rollback from revision {} to revision {} of {name}",
         current.revision(),
@@ -69,7 +72,7 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
             "the source is ahead of this cluster; to use it anyway, pass --other-history",
         ));
     }
-    let client = call.client()?;
+    let client = cluster_client(call)?;
     let planned = call.wait(async {
         let mut plan = Plan::between(&earlier, &current, &prefixes, options).await?;
         if start == 0 { Ok(plan) } else { plan.rebase(&client, options).await }
@@ -80,7 +83,7 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
 fn load(call: &Call, file: &str, flag: &str, excluded: &[&str]) -> Result<Plan, Failure> {
     refuse_with(call, flag, &[&KEY_FLAGS[..], &SOURCE_FLAGS, excluded].concat())?;
     call.exactly::<0>(&format!("--{flag} does not go with a prefix"))?;
-    let loaded = call.wait(Plan::load(Path::new(file), &call.client()?))?;
+    let loaded = call.wait(Plan::load(Path::new(file), &cluster_client(call)?))?;
     loaded.map_err(|error| explained(&format!("{file:?}"), failure_of(error)))
 }
 
@@ -109,7 +112,7 @@ fn source(call: &Call, readable_key: &Bytes) -> Result<(Client, String, i64), Fa
     let time = TimeFlag::read(call, "")?;
     let revision = if call.flags.given("rev") { number(call, "rev", 1..=i64::MAX)? } else { 0 };
     if (call.flags.given("from-backup") || call.flags.given("from-snapshot"))
-        && call.answer(call.client()?.revision_times())?.is_some_and(|it| it.has_namespace)
+        && call.answer(cluster_client(call)?.revision_times())?.is_some_and(|it| it.has_namespace)
     {
         return Err(Failure::arguments(
             "this proxy has a namespace, but backups and snapshots have whole keys; connect to a \
@@ -134,7 +137,7 @@ fn source(call: &Call, readable_key: &Bytes) -> Result<(Client, String, i64), Fa
         }
         (None, Some(file)) if !Path::new(file).is_dir() => {
             if let Some(time) = time {
-                let revision = time.in_cluster(call, &call.client()?)?.report()?;
+                let revision = time.in_cluster(call, &cluster_client(call)?)?.report()?;
                 return Err(Failure::arguments(format!(
                     "a snapshot has no times; if it was saved from this cluster after that time, \
                      and the cluster was not restored since, pass --rev {revision}"
@@ -160,7 +163,7 @@ fn open_backup(
         return Err(BACKUP.missing());
     }
     let (store, cluster) =
-        (with_identities(call, store(call, target.as_bytes())?)?, call.client()?);
+        (with_identities(call, store(call, target.as_bytes())?)?, cluster_client(call)?);
     let member = call.answer(cluster.revision_times())?;
     let last =
         call.flags.given("number").then(|| number(call, "number", 1..=i64::MAX)).transpose()?;
