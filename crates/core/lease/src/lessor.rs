@@ -329,6 +329,10 @@ impl Lessor {
             return Renewal::Unknown;
         };
         if lease.deadline <= now && pause.is_none_or(|pause| lease.deadline <= pause.from) {
+            // The keep-alive blocks its stream until the revoke, so that goes ahead of any backlog.
+            if lease.wake.is_some_and(|wake| wake <= now) {
+                self.schedule_at(id, Time::ZERO);
+            }
             return Renewal::Expired;
         }
         if lease.origin == Origin::Inherited {

@@ -94,6 +94,21 @@ fn an_expired_lease_is_never_revived_by_the_same_leader() {
 }
 
 #[test]
+fn a_late_keep_alive_moves_its_lease_ahead_of_a_backlog_once() {
+    let (mut lessor, late) = (leader(CONFIG, &[]), LeaseId(3_000));
+    for id in 1..=late.0 {
+        lessor.grant(at(0), LeaseId(id), 5).unwrap();
+    }
+    let revoked = [5_000, 5_500, 6_000].map(|millis| {
+        lessor.handle_timeout(at(millis));
+        let Some(Effect::Expire(ids)) = lessor.poll() else { panic!("no lease expired") };
+        assert_eq!(lessor.renew(at(millis + 1), late), Renewal::Expired);
+        ids.contains(&late)
+    });
+    assert_eq!(revoked, [false, true, false]);
+}
+
+#[test]
 fn a_lease_that_ended_while_nothing_could_be_renewed_can_be_renewed_afterwards() {
     let mut lessor = leader(CONFIG, &[10, 10, 5]);
     assert_eq!(run(&mut lessor, at(6_000)).len(), 1, "the third lease expires before the pause");
