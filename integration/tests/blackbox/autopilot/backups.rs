@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use super::{
     RECIPIENT, identity_files, is_stored, piloted, put_and_wait_for_backup, wait_for_line,
 };
+use crate::debug::metric;
 use crate::disk_full::Disk;
 use crate::migration::put;
 
@@ -51,6 +52,24 @@ fn a_follower_saves_the_backups_if_the_leader_has_no_target() {
     cluster.start_all();
     cluster.make_leader(0);
     put_and_wait_for_backup(&cluster.own_etcdctl().patient(), "key", &target);
+}
+
+#[test]
+fn scheduled_backups_do_not_count_toward_the_limits_of_root() {
+    let folder = TempDir::new().expect("there is room");
+    let target = &folder.path().display().to_string();
+    let cluster = Cluster::start_with(1, &["--backup-target", target, "--backup-interval=1s"]);
+    let mut etcdctl = cluster.own_etcdctl().patient();
+    wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
+    let setup = "user add root:p; user grant-role root root; user add b:p; user grant-role b root; \
+                 limit set root --requests-per-second=1 --watchers=0; auth enable";
+    setup.split("; ").for_each(|line| drop(etcdctl.run(&Vec::from_iter(line.split(' ')))));
+    etcdctl.flags.push("--user=b:p".to_owned());
+    for key in ["full", "incremental"] {
+        put_and_wait_for_backup(&etcdctl, key, target);
+    }
+    let refusals = r#"etcdd_user_refusals_total{limit="requests",user="root"}"#;
+    assert!(metric(&cluster, refusals) < 1.0);
 }
 
 #[test]

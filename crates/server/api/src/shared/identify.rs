@@ -202,9 +202,9 @@ impl Shared {
 }
 
 impl Shared {
-    /// Whether any user has limits.
+    /// Whether any user has limits that apply here. The member's own tasks are exempt.
     pub(crate) fn has_user_limits(&self) -> bool {
-        self.handle.peek(|state| state.limits().has_user_limits())
+        !self.acts_as_root && self.handle.peek(|state| state.limits().has_user_limits())
     }
 
     /// Counts a call of a user, and refuses it if the user is at its limit of requests.
@@ -215,7 +215,7 @@ impl Shared {
 
     /// Counts a new watcher of a user, and refuses it if the user is at its limit of watchers.
     pub(crate) fn count_watcher(&self, user: &str) -> Result<WatcherPlace, Status> {
-        if user.is_empty() {
+        if user.is_empty() || self.acts_as_root {
             return Ok(WatcherPlace::default());
         }
         let limit = self.handle.peek(|state| state.limits().user(user)?.watchers_max);
