@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use state::Member;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::target::{apart, clear, newest, open, open_to_restore};
 
@@ -196,6 +196,13 @@ async fn merge(
         options.hash_check = Some((&has_hash, &flag));
     }
     let restored = backup::restore(&store, &scratch.join("snapshot"), options).await?;
+    match restored.unknown_leases {
+        0 => {}
+        count if config.is_interactive => {
+            eprintln!("Warning: leases with an unknown TTL: {count}; they get {LEASE_TTL_S} s");
+        }
+        count => warn!("leases" = count, "ttl" = LEASE_TTL_S, "restored leases with a default TTL"),
+    }
     Ok((restored, last.map_or(0, |backup| backup.revision)))
 }
 
