@@ -178,8 +178,7 @@ fn launch(
     if let Some(position) = published.floor() {
         node.handle(clock.now(), Event::Floor { position });
     }
-    let snapshot = &published.snapshot;
-    let hub = Hub::new(config.watch, snapshot.revision(), snapshot.compacted());
+    let hub = Hub::new(config.watch, published.snapshot.revision(), published.snapshot.compacted());
     let stores = Stores::new(backend, opened.log.reader(), Arc::clone(&pace));
     let orderer = Orderer::new(node).gathering_after(GATHERING_AFTER);
     let metered_log = MeteredLog::new(opened.log, Arc::clone(&metrics), Arc::clone(&pace));

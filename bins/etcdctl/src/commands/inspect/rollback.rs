@@ -11,7 +11,7 @@ use std::path::{self, Path, PathBuf};
 use tools::inspect::rollback::Plan;
 
 use self::output::{Output, Tally};
-use self::planning::{failure_of, text_flag};
+use self::planning::{cluster_client, failure_of, text_flag};
 use super::{explained, if_inspect, number};
 use crate::call::Call;
 use crate::command::Command;
@@ -215,9 +215,4 @@ fn command(call: &Call, words: &[&[u8]]) -> Result<String, Failure> {
         &call.settings()?.shown_flags(),
         &[&[&b"rollback"[..]], &limits[..], words].concat(),
     ))
-}
-
-/// A rate limit must not stop a rollback halfway.
-fn cluster_client(call: &Call) -> Result<client::Client, Failure> {
-    Ok(call.client()?.waiting_at_rate_limit())
 }

@@ -9,7 +9,6 @@ use recovery::Timeline;
 use tools::inspect::rollback::{Plan, PlanOptions, RollbackError};
 use tools::inspect::{KeyScope, ReadError, View};
 
-use super::cluster_client;
 use crate::call::{Call, no_answer};
 use crate::commands::backup::{store, with_identities};
 use crate::commands::inspect::{explained, number, read, unread};
@@ -244,4 +243,9 @@ pub(super) fn failure_of(error: RollbackError) -> Failure {
         RollbackError::File(_) => Failure::new(Exit::Io, error.to_string()),
         error => error.into(),
     }
+}
+
+/// A rate limit must not stop a rollback halfway.
+pub(super) fn cluster_client(call: &Call) -> Result<client::Client, Failure> {
+    Ok(call.client()?.waiting_at_rate_limit())
 }
