@@ -246,6 +246,6 @@ pub(super) fn failure_of(error: RollbackError) -> Failure {
 }
 
 /// A rate limit must not stop a rollback halfway.
-pub(super) fn cluster_client(call: &Call) -> Result<client::Client, Failure> {
+pub(super) fn cluster_client(call: &Call) -> Result<Client, Failure> {
     Ok(call.client()?.waiting_at_rate_limit())
 }
