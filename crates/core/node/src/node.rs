@@ -180,7 +180,7 @@ impl Node {
         Self { trust: Some(Trust::default()), ..self }
     }
 
-    /// Keeps the log for a slow peer out of this many bytes of each [`Event::FreeSpace`].
+    /// Sets how many bytes of disk space must stay free while the log is kept for a slow peer.
     #[must_use]
     pub fn leaving_free(self, bytes: u64) -> Self {
         Self { space_margin: bytes, ..self }

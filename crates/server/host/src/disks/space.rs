@@ -129,9 +129,9 @@ impl Space {
         changed
     }
 
-    /// The free bytes below which requests that take space are refused.
+    /// The low-space threshold of the disk that had the least free space at the last check.
     pub(crate) fn low_threshold(&self) -> u64 {
-        self.disks.iter().map(|disk| gauge::low(disk.room)).max().unwrap_or(0)
+        self.free_space.fullest().map_or(0, gauge::low)
     }
 
     /// Bytes that entries may take, by the last check.
@@ -274,6 +274,17 @@ mod tests {
         assert_eq!(space.free_space().spare(), 0);
         assert_eq!(space.free_space().fullest().map(|room| room.free), Some(1 << 10));
         assert!(!space.check(SpaceLevel::Ample), "nothing has changed");
+    }
+
+    #[test]
+    fn a_small_disk_does_not_get_the_threshold_of_a_large_one() {
+        let folder = TempDir::new().expect("there is room for a folder");
+        let reserve = folder.path().join("missing").join("reserve");
+        let look = Box::new(|| Ok(DiskSpace { free: 1 << 40, total: 1 << 40 }));
+        let disks = vec![disk(1 << 20, reserve.clone()), Disk { reserve, look }];
+        let mut space = Space::of_disks(disks);
+        space.check(SpaceLevel::Ample);
+        assert_eq!(space.low_threshold(), home::SpaceLimits::of(1 << 20).low);
     }
 
     #[test]
