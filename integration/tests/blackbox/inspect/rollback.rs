@@ -38,13 +38,14 @@ fn a_small_rollback_is_one_transaction_and_prints_its_undo() {
 
 #[test]
 fn rollbacks_exports_and_imports_wait_at_a_rate_limit() {
-    let (_cluster, mut ctl) = etcdd();
+    let (cluster, mut ctl) = etcdd();
     fill(&ctl, (0..8).map(|at| (format!("/{at}"), "v")));
     let setup = "del / --prefix; user add root:p; user grant-role root root; user add b:p; \
                  user grant-role b root; limit set b --requests-per-second=2; auth enable";
     setup.split("; ").for_each(|line| drop(run(&ctl, line)));
     ctl.flags.push("--user=b:p".to_owned());
-    run(&ctl, "rollback / --rev=2 -y --max-txn-ops=2");
+    let file = cluster.path().join("plan").display().to_string();
+    ctl.run(&["rollback", "/", "--rev=2", "-y", "--max-txn-ops=2", "--plan-file", &file]);
     let [exported, _] = run(&ctl, "export");
     assert_eq!(exported.matches("\"key\"").count(), 8, "{exported}");
     let imported = ctl.output(&["import", "-"], &exported);
