@@ -134,3 +134,13 @@ impl Service {
         (status, self.notify)
     }
 }
+
+#[test]
+fn the_unit_is_sandboxed_and_waits_for_network_mounts() {
+    let unit = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/etcdd.service");
+    // The threshold is an exposure of 2.5 out of 10.
+    let rating = ["security", "--offline=true", "--threshold=25", unit];
+    integration::succeed(Command::new("systemd-analyze").args(rating));
+    let text = fs::read_to_string(unit).expect("the unit can be read");
+    assert!(text.lines().any(|line| line == "After=remote-fs.target"));
+}
