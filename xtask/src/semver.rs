@@ -7,6 +7,9 @@
 //! A listing contains the facts on which a program can rely, for each item of the offered crates
 //! and each type that these items mention. A break is a fact of the release that is missing.
 //!
+//! Some released items belong to internal crates. Those crates must hide their new items from the
+//! documentation, which keeps them out of the listing, and so out of the next release's promise.
+//!
 //! `cargo-semver-checks` is not used, because it does not follow re-exports into other crates or
 //! compare the types of fields and results.
 
@@ -73,7 +76,18 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
 
 fn check() -> Result<(), String> {
     let released = Listing::parse(RELEASED);
-    compare(&released, &list_sources(top(), &target()?, &released)?)
+    let present = list_sources(top(), &target()?, &released)?;
+    compare(&released, &present)?;
+    let leaks = present.leaks(&released, &OFFERED);
+    if leaks.is_empty() {
+        return Ok(());
+    }
+    let advice = "Mark the additions `#[doc(hidden)]`, or export them from an offered crate";
+    Err(format!(
+        "{}\n{} items of internal crates have grown. {advice}",
+        leaks.join("\n"),
+        leaks.len()
+    ))
 }
 
 fn compare(old: &Listing, new: &Listing) -> Result<(), String> {

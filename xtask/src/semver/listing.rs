@@ -63,6 +63,27 @@ impl Listing {
         };
         old.0.iter().filter_map(report).collect()
     }
+
+    /// One report for each item that has gained facts since `old`, although no `offered` crate
+    /// exports it. Trait implementations do not count, because a `derive` cannot be hidden.
+    pub(super) fn leaks(&self, old: &Self, offered: &[&str]) -> Vec<String> {
+        // A path of one segment is a crate, with its features or its version.
+        let is_internal =
+            |path: &str| path.split_once("::").is_some_and(|(name, _)| !offered.contains(&name));
+        let of_offered = self.0.iter().filter(|(path, _)| !is_internal(path));
+        let exported: BTreeSet<&str> = of_offered
+            .flat_map(|(_, facts)| facts.iter().filter_map(|fact| fact.strip_prefix("= ")))
+            .collect();
+        let report = |(path, facts): (&String, &BTreeSet<String>)| {
+            let is_new =
+                |fact: &&String| !fact.starts_with(IMPLEMENTS) && !old.contains(path, fact);
+            let added: String =
+                facts.iter().filter(is_new).map(|fact| format!("\n  + {fact}")).collect();
+            (!added.is_empty()).then(|| format!("{path}{added}"))
+        };
+        let is_leaked = |path: &str| is_internal(path) && !exported.contains(path);
+        self.0.iter().filter(|(path, _)| is_leaked(path)).filter_map(report).collect()
+    }
 }
 
 impl fmt::Display for Listing {

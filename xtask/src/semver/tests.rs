@@ -37,6 +37,17 @@ const COMPATIBLE: [(&str, &str); 8] = [
     ("^struct A; ^enum Unmentioned { X }", "^struct A;"),
 ];
 
+/// Additions to an internal crate, and the addition's name in the report if it leaks.
+const ADDITIONS: [(&str, &str, Option<&str>); 7] = [
+    ("^struct A;", "^struct A; impl A { ^fn f() {} }", Some("fn f")),
+    ("^struct A;", "^struct A; impl A { #[doc(hidden)] ^fn f(_: B) {} } ^struct B;", None),
+    ("^struct A;", "#[derive(Clone)] ^struct A;", None),
+    ("#[non_exhaustive] ^enum A { X }", "#[non_exhaustive] ^enum A { X, Y }", Some("+ Y")),
+    ("#[non_exhaustive] ^enum A { X }", "#[non_exhaustive] ^enum A { X, #[doc(hidden)] Y }", None),
+    ("^struct A { a: u8 }", "^struct A { a: u8, ^b: u8 }", Some("Self.b")),
+    ("^struct A { a: u8 }", "^struct A { a: u8, #[doc(hidden)] ^b: u8 }", None),
+];
+
 /// Lists a crate `offered` that mentions the `A` of each sample, which is a module of `internal`.
 fn list(samples: Vec<&str>, released: &Listing) -> Listing {
     let (mut internal, mut offered) = (String::new(), String::new());
@@ -81,4 +92,23 @@ fn each_break_is_found() {
 #[test]
 fn compatible_changes_pass() {
     assert_eq!(breaks(&COMPATIBLE), [""; 0]);
+}
+
+#[test]
+fn only_a_visible_addition_to_an_internal_crate_leaks() {
+    let old = list(ADDITIONS.map(|(old, ..)| old).into(), &Listing::default());
+    let leaks = list(ADDITIONS.map(|(_, new, _)| new).into(), &old).leaks(&old, &["offered"]);
+    for (number, (_, new, expected)) in ADDITIONS.iter().enumerate() {
+        let report = leaks.iter().find(|it| it.starts_with(&format!("internal::m{number}::")));
+        assert_eq!(report.is_some(), expected.is_some(), "{new}: {report:?}");
+        assert!(report.zip(*expected).is_none_or(|(report, name)| report.contains(name)), "{new}");
+    }
+}
+
+#[test]
+fn an_item_that_an_offered_crate_exports_may_grow() {
+    let listing =
+        |facts| Listing::parse(&format!("offered::A\n  = internal::A\ninternal::A\n{facts}"));
+    let leaks = listing("  struct\n  fn f()").leaks(&listing("  struct"), &["offered"]);
+    assert_eq!(leaks, [""; 0]);
 }
