@@ -17,7 +17,7 @@ services:
     restart: unless-stopped
 
   member:
-    image: etcdd:3.7.5-4
+    image: etcdd:3.7.5-5
     command:
       - etcd
       - --consensus=journal

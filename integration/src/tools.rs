@@ -19,6 +19,8 @@ pub enum Release {
     V0_1_2,
     /// The release with command level 10, `etcdd init` and encrypted backups.
     V0_1_3,
+    /// The release with command level 12, timelines and the redo file.
+    V0_1_4,
 }
 
 impl Release {
@@ -28,6 +30,7 @@ impl Release {
             Self::V0_1_1 => "93cde8e",
             Self::V0_1_2 => "76e9acc",
             Self::V0_1_3 => "f5305c9",
+            Self::V0_1_4 => "843b734",
         }
     }
 }

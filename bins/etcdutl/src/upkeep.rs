@@ -47,8 +47,14 @@ pub(crate) fn unfence(call: &Parsed) -> Result<(), Failure> {
     let root = call.string("data-dir");
     let files = datadir::RecoveryFiles::at(Path::new(root));
     let mut record = files.timeline()?;
-    let not_fenced = || Failure::new(Exit::Error, format!("{root} has no fenced member"));
-    let successor = record.unfence().ok_or_else(not_fenced)?;
+    let Some(successor) = record.unfence() else {
+        // A mistyped path must not look like a member that is free to start.
+        if !Path::new(root).join("member").is_dir() {
+            return Err(Failure::new(Exit::Error, format!("{root} is not a data directory")));
+        }
+        log("the member is not fenced", &[("data-dir", root)]);
+        return Ok(());
+    };
     files.set_timeline(&record)?;
     log("lifted the fence", &[("data-dir", root), ("ignored-timeline", &successor.to_string())]);
     Ok(())

@@ -96,6 +96,19 @@ fn three_members_whose_disks_fill_up() {
     );
 }
 
+#[test]
+fn a_small_store_needs_little_free_space_also_after_a_restart() {
+    harness::require_root();
+    let disk = Disk::of_size("1g");
+    disk.fill_up_to(100 << 20);
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    cluster.members[0].data_dir = disk.data_dir();
+    for _ in 0..2 {
+        cluster.members[0].restart();
+        cluster.client().put("key", "value").expect("there is enough space");
+    }
+}
+
 /// Writes until the member rejects writes for lack of space.
 fn until_refused(client: &mut Client) {
     let filler = "x".repeat(100_000);
@@ -149,13 +162,18 @@ impl Disk {
     /// Takes the space that is free now. A failed allocation is undone, and the members also write
     /// meanwhile, so the file grows in steps.
     pub(crate) fn fill(&self) {
+        self.fill_up_to(0);
+    }
+
+    /// The same, except for these bytes.
+    fn fill_up_to(&self, left_bytes: u64) {
         const STEP_BYTES: u64 = 8 << 20;
         let file = File::options().create(true).append(true).open(self.filler());
         let file = file.expect("the filler's inode");
         let size = || file.metadata().expect("the filler's size").len();
         let free =
             || statvfs(self.path()).map(|room| room.f_bavail * room.f_frsize).expect("statvfs");
-        let wanted = size() + free();
+        let wanted = size() + free() - left_bytes;
         while let bytes @ 1.. = (wanted - size()).min(free()).min(STEP_BYTES) {
             match fallocate(&file, FallocateFlags::empty(), size(), bytes) {
                 Ok(()) | Err(Errno::NOSPC) => {}

@@ -113,6 +113,74 @@ fn a_log_that_is_lost_right_after_the_first_start_is_missed() {
     member.fail_to_start(&["is missing", SALVAGE]);
 }
 
+/// Copies with `cp -a`, and leaves the files that the source lacks.
+fn copy_over(from: &Path, to: &Path) {
+    succeed(Command::new("cp").arg("-aT").args([from, to]));
+}
+
+fn fill(member: &Member, megabytes: usize) {
+    let (mut client, value) = (member.client(), "x".repeat(500_000));
+    (0..2 * megabytes)
+        .for_each(|_| _ = eventually(PATIENCE, "a put", || client.put("filler", &value)));
+}
+
+#[test]
+fn a_complete_copy_starts_over_an_earlier_state() {
+    let mut cluster =
+        Cluster::start_with(1, &["--snapshot-count=5", "--snapshot-catchup-entries=5"]);
+    let member = &mut cluster.members[0];
+    let second = member.data_dir.with_extension("second");
+    fill(member, 10);
+    member.pause();
+    copy_over(&member.data_dir, &second);
+    member.resume();
+    fill(member, 12);
+    let first_segment =
+        fs::read_dir(log_of(member)).expect("it exists").flatten().map(|it| it.path());
+    let mut first_segment =
+        first_segment.filter(|it| it.to_string_lossy().contains("0000000000000001-"));
+    let stale = first_segment.next();
+    eventually(PATIENCE, "a trim", || {
+        put(member, "last");
+        stale.as_ref().is_none_or(|it| !it.exists()).then_some(()).ok_or("the segment exists")
+    });
+    member.terminate();
+    copy_over(&member.data_dir, &second);
+    member.data_dir = second;
+    member.start();
+    check_has(member, "last");
+}
+
+#[test]
+fn a_complete_copy_starts_over_a_later_state_but_its_log_alone_does_not() {
+    // Few writes leave a redo file, and many leave segments.
+    for megabytes in [0, 10] {
+        let mut cluster = Cluster::start(1);
+        let member = &mut cluster.members[0];
+        let old = member.data_dir.with_extension("old");
+        put(member, "old");
+        member.terminate();
+        copy_over(&member.data_dir, &old);
+        member.start();
+        fill(member, megabytes);
+        let redo = member.data_dir.join("member/lsm/tree-1/redo");
+        eventually(PATIENCE, "a redo record", || {
+            put(member, "new");
+            let is_written = megabytes > 0 || redo.metadata().is_ok_and(|it| it.len() > 0);
+            is_written.then_some(()).ok_or("it is empty")
+        });
+        member.kill();
+        copy_over(&old.join("member/wal"), &log_of(member));
+        member.fail_to_start(&[SALVAGE]);
+        copy_over(&old, &member.data_dir);
+        member.start();
+        assert_eq!(
+            cluster.own_etcdctl().run(&["get", "", "--prefix", "--keys-only"]).trim(),
+            "old"
+        );
+    }
+}
+
 #[test]
 fn a_former_sole_voter_that_was_rolled_back_stops_and_stays_out() {
     roll_back_sole_voter(false);

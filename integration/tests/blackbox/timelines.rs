@@ -45,21 +45,100 @@ pub(crate) fn force(member: &mut Member) {
     member.start();
 }
 
-#[test]
-fn a_majority_keeps_serving_next_to_a_forced_member_and_both_report_it() {
-    let mut cluster = start(&[]);
-    cluster.make_leader(1);
-    force(&mut cluster.members[0]);
-    put(&cluster.members[0], "forced");
-    cluster.members.iter_mut().for_each(|member| drop(member.wait_for_log(&[CONFLICT])));
-    (0..3).for_each(|_| put(&cluster.members[2], "original"));
-    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..2]);
-    let report = Report::wait_for(&etcdctl, &[], &["split-brain"]);
-    report.check_mentions("split-brain", "has 3 writes since the fork at revision 2");
-    report.check_mentions("split-brain", "has 1 write since");
+/// The last message of a member that is fenced.
+fn last_words(member: &mut Member) -> String {
+    let line = member.wait_for_log(&[FENCED]);
+    assert!(!member.wait_for_end().success());
+    line
+}
 
-    cluster.members[0].kill();
-    Report::wait_for(&etcdctl, &[], &["!split-brain"]);
+#[test]
+fn a_force_ends_a_majority_which_says_what_it_has_written() {
+    let mut cluster = start(&[]);
+    cluster.members[1..].iter_mut().for_each(Member::kill);
+    force(&mut cluster.members[0]);
+    cluster.terminate(0);
+    cluster.start_these(&[1, 2]);
+    (0..3).for_each(|_| put(&cluster.members[2], "original"));
+    cluster.check_same_data();
+    // One member learns of the force while it runs, and the other at its start.
+    cluster.members[2].kill();
+    cluster.members[0].start();
+    assert!(last_words(&mut cluster.members[1]).contains("has 3 writes that the successor lacks"));
+    for _ in ["measured", "stored"] {
+        cluster.members[2].fail_to_start(&[FENCED, " 3 writes that", "snapshot save", "unfence"]);
+    }
+}
+
+#[test]
+fn a_forced_learner_ends_the_cluster_too() {
+    let mut cluster = start(&["--strict-reconfig-check=false"]);
+    let learner = cluster.grow(Joining::AsLearner);
+    wait_for_record(&cluster.members[learner]);
+    force(&mut cluster.members[learner]);
+    for member in &mut cluster.members[..learner] {
+        assert!(last_words(member).contains("has no writes to keys that the successor lacks"));
+    }
+}
+
+/// Restores a snapshot of the first member on the last one, as a cluster of its own.
+fn restore_last_alone(cluster: &mut Cluster) {
+    let file = cluster.path().join("snapshot");
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
+    let member = cluster.members.last_mut().expect("there are members");
+    member.kill();
+    member.wipe();
+    succeed(&mut member.restore_command(
+        &Server::under_test().beside("etcdutl"),
+        &file,
+        &member.listing(),
+    ));
+    member.start();
+    member.wait_for_log(&[CONFLICT]);
+}
+
+#[test]
+fn both_sides_report_a_restore_next_to_a_quorum_and_doctor_advises_nothing_else() {
+    let mut cluster = start(&[]);
+    restore_last_alone(&mut cluster);
+    put(&cluster.members[2], "restored");
+    (0..3).for_each(|_| put(&cluster.members[0], "original"));
+    for side in [0, 2] {
+        let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[side..=side]);
+        eventually(PATIENCE, "the newest revisions", || {
+            let text =
+                String::from_utf8(etcdctl.output(&["doctor"], "").stdout).expect("it is text");
+            assert!(!text.contains("split-brain") || !text.contains("etcdctl member "), "{text}");
+            let facts = ["has 3 writes since the fork at revision 2", "has 1 write since"];
+            if facts.iter().all(|fact| text.contains(fact)) { Ok(()) } else { Err(text) }
+        });
+    }
+    cluster.members[2].kill();
+    Report::wait_for(&cluster.own_etcdctl().to(&cluster.endpoints()[..1]), &[], &["!split-brain"]);
+}
+
+#[test]
+fn a_member_that_has_missed_a_harmless_restore_is_not_fenced_even_if_it_returns_first() {
+    let mut cluster = Cluster::start(5);
+    wait_for_timeline(&mut cluster);
+    cluster.members[3].kill();
+    restore_last_alone(&mut cluster);
+    let record = cluster.members[4].data_dir.join(RECORD);
+    until("it is recorded", || {
+        fs::read_to_string(&record).is_ok_and(|it| it.contains(r#""coexisting":[""#))
+    });
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members[4].start();
+    cluster.members[3].spawn();
+    // Two of these lines take longer than the six election timeouts after which a restore fences.
+    until("it waits", || {
+        let lines = cluster.members[3].process().lines();
+        assert!(!lines.iter().any(|line| line.contains(FENCED)), "{lines:?}");
+        lines.iter().filter(|line| line.contains("not serving clients yet")).count() > 1
+    });
+    cluster.start_these(&[0, 1]);
+    put(&cluster.members[3], "original");
 }
 
 #[test]
@@ -79,7 +158,9 @@ fn former_members_stay_out_across_restarts_until_they_are_unfenced() {
         member.fail_to_start(&[FENCED, "etcdutl unfence"]);
         let mut unfence = Command::new(Server::under_test().beside("etcdutl"));
         succeed(unfence.args(["unfence", "--data-dir"]).arg(&member.data_dir));
-        assert!(!unfence.output().expect("it runs").status.success());
+        succeed(&mut unfence);
+        let mistyped = unfence.arg("--data-dir").arg(member.data_dir.join("typo")).output();
+        assert!(!mistyped.expect("it runs").status.success());
     }
     cluster.start_these(&[1, 2]);
     check_has(&cluster.members[1], "shared");
@@ -263,7 +344,7 @@ fn the_copy_of_a_forced_member_is_not_taken_for_that_member() {
 }
 
 #[test]
-fn a_leftover_force_flag_acts_again_only_with_its_override() {
+fn a_repeated_force_flag_acts_with_its_override_or_if_no_voter_responds() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
     force(&mut cluster.members[0]);
     cluster.grow(Joining::AsVoter);
@@ -271,13 +352,57 @@ fn a_leftover_force_flag_acts_again_only_with_its_override() {
     let members = || etcdctl.run(&["member", "list"]).lines().count();
     let member = &mut cluster.members[0];
     member.restart();
-    let warning = member.wait_for_log(&["ignoring --force-new-cluster"]);
+    member.wait_for_log(&["ignoring --force-new-cluster", "another voter responds"]);
     assert_eq!(members(), 2);
+    Report::wait_for(&etcdctl, &[], &["force-flag-set m0"]);
 
+    let warning = member.wait_for_log(&["--force-new-cluster-again="]);
     let flag = warning.split('"').find(|word| word.starts_with("--force-new-cluster-again="));
     member.add_flag(flag.expect("the warning names the override").into());
     member.restart();
     assert_eq!(members(), 1);
-    member.restart();
-    member.wait_for_log(&["ignoring --force-new-cluster"]);
+
+    let voter = cluster.grow(Joining::AsVoter);
+    cluster.members[voter].kill();
+    cluster.members[0].restart();
+    cluster.members[0].wait_for_log(&["--force-new-cluster acts again"]);
+    assert_eq!(members(), 1);
+}
+
+#[test]
+fn a_member_of_release_0_1_4_is_fenced_by_this_one_and_the_reverse() {
+    let former = Server::of_release(Release::V0_1_4);
+    for [forced, other] in [[&former, Server::under_test()], [Server::under_test(), &former]] {
+        let mut cluster = Cluster::prepare(other, 2, &[]);
+        cluster.members[0].replace_program(forced);
+        cluster.start_all();
+        wait_for_timeline(&mut cluster);
+        force(&mut cluster.members[0]);
+        last_words(&mut cluster.members[1]);
+        cluster.members[0].kill();
+        cluster.members[1].replace_program(forced);
+        cluster.members[1].fail_to_start(&[FENCED]);
+    }
+}
+
+#[test]
+fn members_without_a_quorum_say_where_their_logs_end() {
+    let mut cluster = start(&[]);
+    let status = cluster.own_etcdctl().json(&["endpoint", "status"]);
+    let index = status[0]["Status"]["raftIndex"].as_u64().expect("it is a number");
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members[0].spawn();
+    let report = Report::wait_for(&cluster.own_etcdctl(), &[], &["quorum-lost"]);
+    report.check_mentions("quorum-lost", &format!("its raft log ends at index {index} of term"));
+}
+
+#[test]
+fn a_joining_member_waits_for_a_slow_peer() {
+    let mut cluster = Cluster::start(1);
+    let learner = cluster.add(Joining::AsLearner);
+    cluster.members[0].pause();
+    cluster.members[learner].spawn();
+    cluster.members[learner].wait_for_log(&["not serving clients yet", "the list of members"]);
+    cluster.members[0].resume();
+    cluster.members[learner].wait_until_ready();
 }

@@ -28,6 +28,18 @@ fn a_cluster_of_release_0_1_3_is_upgraded_under_load() {
     upgrade(Release::V0_1_3);
 }
 
+#[test]
+fn a_cluster_of_release_0_1_4_is_upgraded_under_load() {
+    // Both releases have the same command level, so a member can go back at any time.
+    let (former, present) = (Server::of_release(Release::V0_1_4), Server::under_test());
+    let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
+    let load = Load::start("load", cluster.endpoints(), 4);
+    roll_through([present, &former, present], &mut cluster, &load);
+    assert!(cluster.own_etcdctl().run(&["upgrade", "status"]).contains("next: nothing"));
+    load.wait_for_more(WRITES);
+    cluster.check_only_writes(&load.finish());
+}
+
 /// Restarts all members with each of these servers in turn. Each member leads before its restart.
 fn roll_through<const N: usize>(servers: [&Server; N], cluster: &mut Cluster, load: &Load) {
     for server in servers {

@@ -16,7 +16,7 @@ pub(crate) const PKI: &str = "/etc/kubernetes/pki/etcd";
 pub(crate) const NODES: usize = 3;
 
 /// The tags of two releases of the image, and an image of etcd itself.
-pub(crate) const TAG: &str = "3.7.5-4";
+pub(crate) const TAG: &str = "3.7.5-5";
 const NEXT_TAG: &str = "3.7.5-999";
 pub(crate) const ETCD_IMAGE: &str = "localhost/genuine/etcd:3.6.5-0";
 

@@ -1,7 +1,7 @@
 //! The commands of `migrate`. etcd's `etcdctl` does not have them.
 
 use cmdline::table;
-use home::SpaceLimits;
+use home::{SpaceDemand, SpaceLimits};
 use serde_json::{Value, json};
 use tools::migrate::{
     self, ClusterState, Finding, MigrateError, MigrateOptions, Progress, Severity,
@@ -175,7 +175,10 @@ fn space(directory: &str) -> Result<(u64, SpaceLimits), Failure> {
     let disk = rustix::fs::statvfs(directory)
         .map_err(|error| Failure::arguments(format!("--data-dir {directory:?}: {error}")))?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    Ok((bytes(disk.f_bavail), SpaceLimits::of(bytes(disk.f_blocks))))
+    // The converted data is no larger than etcd's file. Without that, any size is possible.
+    let database = std::path::Path::new(directory).join("member/snap/db").metadata();
+    let demand = SpaceDemand::of_data(database.map_or(u64::MAX, |file| file.len()));
+    Ok((bytes(disk.f_bavail), SpaceLimits::new(bytes(disk.f_blocks), demand)))
 }
 
 fn as_text(progress: &Progress) -> String {

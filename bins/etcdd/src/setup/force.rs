@@ -27,7 +27,7 @@ pub(super) fn is_requested(site: &Site<'_>) -> bool {
 
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, credential) = (&site.directory, site.credential(None)?);
-    if directory.file(USED).exists() && !lineage::is_force_unfinished(&site.data_dir)? {
+    if lineage::is_force_repeated(&site.data_dir, directory.file(USED).exists())? {
         eprintln!(
             "Warning: ignoring --{FLAG}, because the previous command had it too; to force again, \
              delete {}",

@@ -16,11 +16,8 @@ use crate::output::Output;
 use crate::pace::{Job, Pace, Throttle};
 use crate::plan::Plan;
 
-/// The disk space that merges leave to others, because merges can wait: for the log's next file (64
-/// MB), and for the memtables under load.
-const LEFT_BYTES_MAX: u64 = 128 << 20;
-/// On a small disk, merges leave one in this many bytes.
-const LEFT_PART: u64 = 16;
+/// With more free space, the engine's size is not measured, because it hardly matters.
+const AMPLE_BYTES: u64 = 1 << 30;
 /// The number of bytes that a merge writes between two checks of the disk space.
 const LOOK_BYTES: usize = 4 << 20;
 /// A merge that lacked disk space is repeated once this much more is available. That is about the
@@ -161,8 +158,11 @@ fn spare(path: &std::path::Path) -> u64 {
     // If the free space is unknown, merges rely on the write error of a full disk.
     let Ok(disk) = rustix::fs::statvfs(path) else { return u64::MAX };
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    let left = LEFT_BYTES_MAX.min(bytes(disk.f_blocks) / LEFT_PART);
-    bytes(disk.f_bavail).saturating_sub(left)
+    let free = bytes(disk.f_bavail);
+    let data_bytes = if free < AMPLE_BYTES { home::bytes_below(path) } else { u64::MAX };
+    let limits =
+        home::SpaceLimits::new(bytes(disk.f_blocks), home::SpaceDemand::of_data(data_bytes));
+    free.saturating_sub(limits.beside_merges)
 }
 
 /// The free space is unknown here, so merges rely on the write error of a full disk.

@@ -69,6 +69,13 @@ pub(crate) fn read(tree: &Path, flush_id: u64) -> Result<Vec<Change>, Fault> {
     Ok(changes)
 }
 
+/// Creates an empty redo file if there is none. A copy of the directory then replaces the redo file
+/// of a later state, whose records would still be valid.
+pub(crate) fn reserve_name(tree: &Path) {
+    // The file may exist. Without it, a member only refuses such a copy.
+    let _ = File::create_new(tree.join(NAME));
+}
+
 /// Empties a redo file that a flush has made obsolete, so that deleted values do not stay in it.
 /// Other hard links keep their content.
 pub(crate) fn discard(tree: &Path) -> Result<(), Fault> {

@@ -108,6 +108,7 @@ impl Tree {
         runs: Vec<Vec<File>>,
         merging: Merging,
     ) -> Self {
+        redo::reserve_name(folder.place.path());
         let highest = runs.iter().flatten().map(|file| file.get_highest_seqno()).max();
         let (next, active) = (highest.unwrap_or(FILLED) + 1, Arc::new(Memtable::new()));
         let state = State::new(vec![active.clone()], runs, next, folder.clone());

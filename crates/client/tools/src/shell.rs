@@ -49,7 +49,8 @@ fn addressed_in(text: &str, flags: &[String], is_set: &dyn Fn(&str) -> bool) -> 
     // A quoted word, such as a key, ends the text that is searched.
     let (searched, rest) = text.split_at(text.find("$'").unwrap_or(text.len()));
     let calls = |part: &str| part.split(" && ").map(address).collect::<Vec<_>>().join(" && ");
-    searched.split('`').map(calls).collect::<Vec<_>>().join("`") + rest
+    let lists = |part: &str| part.split(" ; ").map(calls).collect::<Vec<_>>().join(" ; ");
+    searched.split('`').map(lists).collect::<Vec<_>>().join("`") + rest
 }
 
 /// The text as one word.

@@ -22,12 +22,12 @@ use alloc::vec::Vec;
 
 use raftlog::Identity;
 use recovery::Timeline;
-use recovery::fencing::accepts_removal;
 use serde::{Deserialize, Serialize};
 use state::Member;
 use units::{ClusterId, NodeId};
 
 use crate::facts::Membership;
+use crate::fencing::accepts_removal;
 
 /// What a data directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,14 @@ use core::time::Duration;
 
 use journal::Fault;
 use raftlog::Identity;
+use recovery::TimelineId;
 use state::{Member, Version};
 use units::{ClusterId, Index, NodeId};
 
 use crate::discovery::{DataDirState, DiscoveryRound};
 use crate::facts::{Directory, LogSummary, MemberView, Membership, Origin, RepairNote};
+use crate::fencing::{DataExtent, Fence, TimelineRecord, TimelineReport};
+use crate::force::{ForceRecord, ForceRefusal, ForceTiming};
 use crate::peer_versions::{Others, ProbedPeer};
 use crate::stop::StopReason;
 
@@ -26,6 +29,26 @@ pub enum Effect {
     /// Ask which programs these members run: [`Event::Probed`]. A member of another cluster counts
     /// as absent. Without an ID, that is a cluster that has none of these members.
     Probe(Vec<Member>, Option<ClusterId>),
+    /// Like [`Probe`](Self::Probe), but wait longer if no member responds.
+    ProbeToJoin(Vec<Member>, ClusterId),
+
+    /// Ask for the reports at these peer URLs: [`Event::TimelinesFound`].
+    FindTimelines(Vec<String>),
+    /// Ask all known machines whether they have a quorum: [`Event::QuorumChecked`].
+    CheckQuorumLost,
+    /// Read how far the data reaches, and the term at this index: [`Event::Measured`].
+    MeasureData(Index),
+    /// Store this record. A failure is only logged, because a full disk must not stop the member.
+    SaveTimeline(Box<TimelineRecord>),
+    /// Durably store this record, unless it is stored already.
+    SaveForce(ForceRecord),
+    /// Durably store this record, and remove the notes that only a finished force makes harmless.
+    FinishForce(Box<TimelineRecord>),
+    /// Log etcd's line for a force, with the former commit index. A script may stop the member as
+    /// soon as it appears.
+    LogForce(Index),
+    /// Run a [`TimelineMonitor`](crate::timeline_monitor::TimelineMonitor) from now on.
+    StartMonitor(ForceTiming),
 
     /// Begin to convert etcd's directory, or complete a conversion. If the result depends on other
     /// members, [`Event::OthersListed`] follows before anything is changed.
@@ -97,6 +120,8 @@ pub enum Effect {
         is_restarted: bool,
         /// Whether it must ignore its peers until [`crate::bootstrap_check`] trusts them.
         distrusts: bool,
+        /// Whether it first removes all other members, and begins a timeline.
+        forces: bool,
     },
     /// Write the file that keeps etcd from starting on the directory.
     KeepEtcdOut,
@@ -115,7 +140,7 @@ pub enum Effect {
     Note(RepairNote),
     /// End the member. No event follows.
     End {
-        /// Why it does not start; `None` after [`Event::Failed`].
+        /// Why it does not start; `None` if the cause of [`Event::Failed`] says that.
         refusal: Option<StartRefusal>,
         /// What its process does afterwards.
         next: Next,
@@ -133,6 +158,17 @@ pub enum Event {
     Inspected(Directory),
     /// What the members have answered.
     Probed(Vec<ProbedPeer>),
+    /// What runs at the peer URLs.
+    TimelinesFound {
+        /// The reports, each with its URL.
+        reports: Vec<(String, TimelineReport)>,
+        /// The URL and the timeline of a machine on which `etcdd init` has restored this cluster.
+        restored: Option<(String, TimelineId)>,
+    },
+    /// Whether the quorum is lost. The error says where the cluster still works.
+    QuorumChecked(Result<(), String>),
+    /// How far the data reaches; `None` if it cannot be read.
+    Measured(Option<DataExtent>),
     /// The other members in etcd's directory.
     OthersListed(Vec<Member>),
     /// What the log contains.
@@ -226,11 +262,17 @@ pub enum Next {
     Repair,
     /// It starts again, as a member with a new ID.
     Rejoin,
+    /// It starts again, and that start forces a new cluster.
+    Force,
 }
 
 /// Why a member does not start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartRefusal {
+    /// A successor has replaced its cluster.
+    Fenced(Box<Fence>),
+    /// `--force-new-cluster` is missing, or must not act.
+    Force(ForceRefusal),
     /// The note [`Forked`](RepairNote::Forked) exists, with this text.
     Forked(String),
     /// An earlier start has noted that the log is outdated, with this text.

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use journal::FaultKind;
 use raftlog::{Identity, Opened};
+use recovery::Timeline;
 use state::{Member, Members, Published};
 use units::{ClusterId, HardState, Index, NodeId, Position, Term};
 
@@ -25,7 +26,7 @@ pub struct Flags {
     pub autopilot: bool,
     /// `--autopilot-restore`
     pub restores: bool,
-    /// `--force-new-cluster`
+    /// Whether `--force-new-cluster` acts in this start. [`force`](crate::force) decides that.
     pub force_new: bool,
     /// The feature gate `InitialCorruptCheck`.
     pub checks_data: bool,
@@ -171,6 +172,10 @@ pub struct MemberView {
     pub members: Arc<Members>,
     /// The position of that state.
     pub applied: Position,
+    /// The position of its last entry.
+    pub last: Position,
+    /// The timeline of its applied state.
+    pub timeline: Arc<Timeline>,
     /// Whether the cluster is open for etcd.
     pub is_open: bool,
     /// See [`Published::is_undecided`].
@@ -190,13 +195,15 @@ pub struct MemberView {
 }
 
 impl MemberView {
-    /// What a state shows. The owner sets the fields that follow from connections.
+    /// What a state shows. The owner sets the fields that follow from connections and the log.
     #[must_use]
     pub fn of(identity: Identity, state: &Published) -> Self {
         Self {
             identity,
             members: Arc::clone(&state.members),
             applied: state.applied,
+            last: state.applied,
+            timeline: Arc::clone(state.timeline()),
             is_open: state.open_version().is_some(),
             is_undecided: state.is_undecided(),
             has_users: state.auth.is_enabled() && state.out_of_service().is_none(),

@@ -10,22 +10,26 @@
 //! |---|---|---|
 //! | [`start`] | how a member starts, and what it notes when it ends | `member` |
 //! | [`bootstrap_check`] | whether its peers show that it has started in a wrong way | `member` |
+//! | [`timeline_monitor`] | whether a successor stops it, or a repeated force acts | `member` |
 //! | [`registration`] | with a journal: which members are listed | `host` |
 //! | [`checkpoints`] | with a journal: when checkpoints are stored, and entries trimmed | `host` |
 //! | [`discovery`] | with the autopilot: whether a member bootstraps, joins or waits | [`start`] |
+//! | [`force`] | what `--force-new-cluster` does | [`start`] |
+//! | [`fencing`] | which successor keeps a member out | [`start`], [`timeline_monitor`] |
 //! | [`changes`] | whether a change of members is safe | `host` |
 //! | [`Stalls`] | whether a leader must ask a quorum before it renews a lease | `host` |
 //! | [`Condition`] | whether the member can serve a call, a stream or a health page | `api` |
 //!
-//! The first four are machines of one shape: `next` takes an event, and returns one effect. The
-//! owner carries out that effect, and passes its result to `next`. The first event is `Done`.
-//! `sim` owns the same machines.
+//! The first five are state machines. `next` takes an event, and returns one effect. The owner
+//! carries out that effect, and passes its result to `next`. The first event is `Done`. Only the
+//! monitor has several effects at a time. `sim` owns the same machines.
 //!
 //! # Invariants
 //!
 //! - A new member writes nothing before it has checked its flags and its cluster.
 //! - A crash after any effect leaves a directory from which the next start continues.
 //! - A member that may have forgotten votes or entries takes part in no election.
+//! - A force ends the old cluster. A restore never ends one that it has met with a quorum.
 //! - A member that does not serve yet has a [`Wait`] that says why.
 //!
 //! # What it does not know
@@ -48,12 +52,15 @@ mod condition;
 pub mod discovery;
 mod effect;
 mod facts;
+pub mod fencing;
 mod fitness;
+pub mod force;
 pub mod peer_versions;
 pub mod registration;
 mod stalls;
 pub mod start;
 mod stop;
+pub mod timeline_monitor;
 mod wait;
 
 pub use compat::Ending;

@@ -69,6 +69,13 @@ pub enum Finding {
 }
 
 impl ProbedPeer {
+    /// Whether the probe has not shown which program the member runs.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        use Finding::{Absent, Closing, Failed, Opening, Waiting};
+        matches!(self.finding, Waiting | Closing | Opening | Absent(_) | Failed(_))
+    }
+
     fn program(&self) -> Option<PeerProgram> {
         match self.finding {
             Finding::Runs(program, _) => Some(program),
@@ -157,17 +164,7 @@ pub(crate) fn founding(others: &[ProbedPeer]) -> Result<Option<Version>, String>
 /// Decides how a member with an empty directory joins these members. Returns the version for which
 /// their cluster is open, or `None` if it is closed.
 pub(crate) fn joining(others: &[ProbedPeer]) -> Result<Option<Version>, String> {
-    let is_silent = |other: &ProbedPeer| {
-        matches!(
-            other.finding,
-            Finding::Waiting
-                | Finding::Closing
-                | Finding::Opening
-                | Finding::Absent(_)
-                | Finding::Failed(_)
-        )
-    };
-    if !others.is_empty() && others.iter().all(is_silent) {
+    if !others.is_empty() && others.iter().all(ProbedPeer::is_silent) {
         return Err(format!("cannot find out which program the cluster runs: {}", list(others)));
     }
     let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(None) };

@@ -23,8 +23,10 @@
 //! Parts refuse a directory that other parts have written, and a journal's member refuses that of
 //! etcd. The functions below follow the rows of the table. With `--autopilot`, the table in
 //! [`discovery`](crate::discovery) replaces `new` and `existing`, and precedes each repair.
+//! The tables in [`force`](crate::force) and [`fencing`](crate::fencing) precede all of this.
 
 mod autopilot;
+mod recovery;
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -44,6 +46,7 @@ use crate::effect::{Aside, Cause, ConversionStatus, Effect, Event, Next, StartRe
 use crate::facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };
+use crate::force::ForcePlan;
 use crate::peer_versions::{self, Others, ProbedPeer};
 use crate::stop::StopReason;
 use crate::wait::Wait;
@@ -85,6 +88,7 @@ pub struct Lifecycle {
     is_reloaded: bool,
     /// How often the running member was observed without a leader, and its IDs.
     leaderless: Option<(u32, Identity)>,
+    recovery: Option<ForcePlan>,
 }
 
 /// What the next event is about, where its kind does not say that.
@@ -130,6 +134,7 @@ impl Lifecycle {
             is_repairing: false,
             is_reloaded: false,
             leaderless: None,
+            recovery: None,
         }
     }
 
@@ -142,6 +147,12 @@ impl Lifecycle {
         let decision = match event {
             Event::Done => Ok(Vec::new()),
             Event::Failed(cause) => Ok(self.failed(&cause)),
+            Event::TimelinesFound { reports, restored } => {
+                Ok(self.timelines_found(&reports, restored))
+            }
+            Event::QuorumChecked(Ok(())) => Ok(Vec::new()),
+            Event::QuorumChecked(Err(why)) => Ok(self.refuse_force(why)),
+            Event::Measured(extent) => Ok(self.measured(extent)),
             Event::Inspected(Directory::OfEtcd) => {
                 Ok(vec![Effect::BeginConversion, Effect::Inspect])
             }
@@ -207,9 +218,12 @@ impl Lifecycle {
             Effect::Discover => Wait::Discovery,
             Effect::Restore(_) => Wait::Restore,
             Effect::AskMembers => Wait::MemberList,
+            Effect::FindTimelines(_) | Effect::CheckQuorumLost => Wait::Successors,
             Effect::ReadHead if !matches!(self.wait, Some(Wait::Journal(_))) => Wait::Journal(None),
             Effect::CheckData | Effect::CompareBesideEtcd => Wait::Comparison,
-            Effect::ServePeers => Wait::Leader(Vec::new()),
+            Effect::ServePeers => {
+                Wait::Leader(Vec::new(), self.log.map(|log| log.last).unwrap_or_default())
+            }
             Effect::Serve => return self.wait = None,
             _ => return,
         };
@@ -330,7 +344,7 @@ impl Lifecycle {
         // A member that has joined gets the same entries from a leader, but in a later term. It may
         // have too few of them to know whom to ask.
         let distrusts = log.is_of_founder() && log.hard_state.term == log.last.term;
-        vec![Effect::Run { peers: Vec::new(), is_restarted: true, distrusts }]
+        self.restart(distrusts)
     }
 
     fn listed(&mut self, known: Option<Membership>) -> Decision {
@@ -373,7 +387,7 @@ impl Lifecycle {
             (Some(identity), None) if is_emptied => Err(StartRefusal::Emptied(identity.node)),
             (Some(identity), None) => {
                 let origin = Origin { identity, members: known.members };
-                let probe = Effect::Probe(origin.others(), Some(identity.cluster));
+                let probe = Effect::ProbeToJoin(origin.others(), identity.cluster);
                 self.stage = Stage::Joining(origin);
                 Ok(vec![probe])
             }
@@ -411,7 +425,12 @@ impl Lifecycle {
         }
         self.needs_check = false;
         let distrusts = !self.flags.joins && !self.flags.has_volatile_log;
-        steps.push(Effect::Run { peers: origin.others(), is_restarted: false, distrusts });
+        steps.push(Effect::Run {
+            peers: origin.others(),
+            is_restarted: false,
+            distrusts,
+            forces: false,
+        });
         steps
     }
 
@@ -424,7 +443,12 @@ impl Lifecycle {
         self.search().copy = Some((cluster, has_state));
         let Some(found) = self.search().found else { return vec![Effect::ReadHead] };
         self.needs_check &= has_state;
-        let run = Effect::Run { peers: Vec::new(), is_restarted: has_state, distrusts: false };
+        let run = Effect::Run {
+            peers: Vec::new(),
+            is_restarted: has_state,
+            distrusts: false,
+            forces: false,
+        };
         vec![Effect::BeginCopy(found), run]
     }
 
@@ -470,7 +494,10 @@ impl Lifecycle {
         } else {
             (self.needs_check && !self.flags.has_journal).then_some(Effect::CheckData)
         };
-        first.into_iter().chain([Effect::ServePeers, Effect::AwaitJoining]).collect()
+        let mut steps = self.record_start(view);
+        steps.extend(first.into_iter().chain([Effect::ServePeers]).chain(self.start_monitor()));
+        steps.push(Effect::AwaitJoining);
+        steps
     }
 
     fn observed(&mut self, view: &MemberView) -> Vec<Effect> {
@@ -509,11 +536,15 @@ impl Lifecycle {
 
     fn failed(&mut self, cause: &Cause) -> Vec<Effect> {
         let was_ending = matches!(mem::replace(&mut self.stage, Stage::Ending), Stage::Ending);
+        self.steps.clear();
+        if let Some(steps) = self.stopped_by_monitor(cause) {
+            return steps;
+        }
         // Without a log the member has no ID, so another start would only fail in the same way.
         let is_noteworthy = !was_ending && !self.is_repairing && self.contents.has_log;
         let (note, next) = if is_noteworthy { self.consequence(cause) } else { (None, Next::Fail) };
-        self.steps.clear();
-        note.map(Effect::Note).into_iter().chain([end(None, next)]).collect()
+        let steps = [self.undo_force(cause), note.map(Effect::Note), Some(end(None, next))];
+        steps.into_iter().flatten().collect()
     }
 
     /// What the member notes for its next start, and whether that start follows at once.

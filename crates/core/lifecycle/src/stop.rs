@@ -1,9 +1,12 @@
 //! Why a running member has stopped.
 
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 
 use consensus::Loss;
 use units::{Index, NodeId, Position};
+
+use crate::fencing::TimelineRecord;
 
 /// The end of the text of a member whose log is outdated.
 pub(crate) const OUTDATED: &str = "its data directory is an old copy or was emptied";
@@ -123,6 +126,14 @@ pub enum StopReason {
     /// This program, a part that it uses, or its data cannot serve the cluster. The text says why.
     #[error("{0}")]
     Unfit(String),
+    /// A successor has replaced the member's cluster. The record has the fence.
+    #[doc(hidden)]
+    #[error("{}", .0.fence().map(ToString::to_string).unwrap_or_default())]
+    Fenced(Box<TimelineRecord>),
+    /// A repeated `--force-new-cluster` has waited in vain for the other voters.
+    #[doc(hidden)]
+    #[error("no other voter has responded, so the next start with --force-new-cluster forces")]
+    ForceDue,
 }
 
 impl From<backend::Fault> for StopReason {

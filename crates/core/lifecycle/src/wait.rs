@@ -7,7 +7,7 @@ use core::fmt;
 
 use journal::FaultKind;
 use state::Member;
-use units::NodeId;
+use units::{NodeId, Position};
 
 use crate::facts::{Flags, MemberView};
 
@@ -16,6 +16,8 @@ use crate::facts::{Flags, MemberView};
 pub enum Wait {
     /// Its files are opened.
     Data,
+    /// It asks its peers whether its cluster was restored or forced, or still works.
+    Successors,
     /// It has etcd's directory, and no other member shows whether etcd still runs.
     MajorityWithoutEtcd,
     /// It has etcd's directory, and another member converts for an open cluster.
@@ -34,8 +36,8 @@ pub enum Wait {
     MemberList,
     /// It calls its journal, which may have this fault.
     Journal(Option<FaultKind>),
-    /// It knows no leader, and has no connection to these members.
-    Leader(Vec<Member>),
+    /// It knows no leader, and has no connection to these members. Its log ends at this position.
+    Leader(Vec<Member>, Position),
     /// It has a journal, and no leader has reached it.
     Registration,
     /// It knows a leader, and applies the entries that it lacks.
@@ -56,7 +58,7 @@ impl Wait {
         } else {
             let mut others = view.others();
             others.retain(|member| view.unconnected.contains(&NodeId(member.id)));
-            Self::Leader(others)
+            Self::Leader(others, view.last)
         }
     }
 
@@ -72,7 +74,7 @@ impl Wait {
                 "wait until the member that converts runs, or restart this one if that member is \
                  lost; etcd can still start on this directory",
             ),
-            Self::Leader(_) => Some(
+            Self::Leader(..) => Some(
                 "start a majority of the voters, and check that they reach each other's peer URLs",
             ),
             Self::Registration => Some(
@@ -87,7 +89,13 @@ impl Wait {
     #[must_use]
     pub fn describe(&self, peer_urls: &[String]) -> String {
         match self {
-            Self::Leader(_) | Self::Registration => {
+            // After a lost quorum, an operator chooses the survivor by this position.
+            Self::Leader(_, Position { term, index }) => format!(
+                "{self}; this member's peer URL is {}, and its raft log ends at index {index} of \
+                 term {term}",
+                peer_urls.join(",")
+            ),
+            Self::Registration => {
                 format!("{self}; this member's peer URL is {}", peer_urls.join(","))
             }
             _ => format!("{self}"),
@@ -100,6 +108,7 @@ impl fmt::Display for Wait {
         f.write_str("waiting for ")?;
         f.write_str(match self {
             Self::Data => "the data directory to be opened",
+            Self::Successors => "the state of the other members",
             Self::MajorityWithoutEtcd => "a running member, or a majority that has left etcd",
             Self::ConvertingPeer => "a member that converts its directory",
             Self::Conversion => "the conversion of etcd's data directory",
@@ -110,8 +119,8 @@ impl fmt::Display for Wait {
             Self::MemberList => "the list of members",
             Self::Journal(None) => "the journal",
             Self::Journal(Some(fault)) => return write!(f, "the journal: {fault}"),
-            Self::Leader(unconnected) if unconnected.is_empty() => "a leader",
-            Self::Leader(unconnected) => {
+            Self::Leader(unconnected, _) if unconnected.is_empty() => "a leader",
+            Self::Leader(unconnected, _) => {
                 let mut named = vec![];
                 for Member { id, peer_urls, .. } in unconnected {
                     named.push(format!("{} at {}", NodeId(*id), peer_urls.join(",")));

@@ -58,6 +58,9 @@ pub enum Event {
     FreeSpace {
         /// The bytes that the log and the engine may still write together.
         bytes: u64,
+        /// The bytes that may be written before space is low. Part of them can keep the log for a
+        /// slow peer.
+        spare_bytes: u64,
     },
     /// The member has just started and can reach its peers. If it knows no leader, it campaigns
     /// earlier.

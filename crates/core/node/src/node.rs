@@ -83,8 +83,6 @@ pub struct Node {
     membership: Membership,
     snapshots: Snapshots,
     trim: Trim,
-    /// See [`Self::leaving_free`].
-    space_margin: u64,
     /// The index after which the log begins for consensus: the last trim, or a floor above it.
     hidden: Index,
     applied: Index,
@@ -154,7 +152,6 @@ impl Node {
             applied: start.applied.position.index,
             hidden: start.log.index,
             trim: Trim::new(config.trim, start.applied, start.log),
-            space_margin: 0,
             applying: VecDeque::new(),
             opening: Position::default(),
             offered: None,
@@ -180,12 +177,6 @@ impl Node {
         Self { trust: Some(Trust::default()), ..self }
     }
 
-    /// Sets how many bytes of disk space must stay free while the log is kept for a slow peer.
-    #[must_use]
-    pub fn leaving_free(self, bytes: u64) -> Self {
-        Self { space_margin: bytes, ..self }
-    }
-
     /// Handles an event.
     pub fn handle(&mut self, now: Time, event: Event) {
         self.now = self.now.max(now);
@@ -200,7 +191,7 @@ impl Node {
                 self.consensus.entries_read(self.now, first, entries);
             }
             Event::Floor { position } => self.set_floor(position),
-            Event::FreeSpace { bytes } => self.set_free_space(bytes),
+            Event::FreeSpace { bytes, spare_bytes } => self.set_free_space(bytes, spare_bytes),
             Event::HastenElection { by } => self.consensus.hasten_election(self.now, by),
             Event::Intake(intake) => self.set_intake(intake),
             Event::PeerDown { peer } => self.peer_down(peer),
@@ -698,11 +689,11 @@ impl Node {
         self.effects.extend(done.into_iter().map(|ticket| Effect::ReadDone { ticket }));
     }
 
-    fn set_free_space(&mut self, bytes: u64) {
+    fn set_free_space(&mut self, bytes: u64, spare_bytes: u64) {
         // The entries that consensus has accepted must be counted first.
         self.drain();
         self.admission.allowance.renew(bytes);
-        self.trim.free_bytes = bytes.saturating_sub(self.space_margin);
+        self.trim.free_bytes = spare_bytes;
         // Without writes, no other event retries a trim that waits for a peer.
         if self.trim.waits_for_peer {
             self.trim();

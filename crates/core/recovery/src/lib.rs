@@ -6,8 +6,6 @@
 //! | module | decides | used by |
 //! |---|---|---|
 //! | [`TimelineGate`] | which peer messages are accepted | `node`, `host` |
-//! | [`fencing`] | which peers conflict, and whether a member stays out | `member` |
-//! | [`force`] | whether `--force-new-cluster` acts | `member` |
 //! | [`succession`] | whether a cluster may add a backup to a target | `backup` |
 //! | [`retention`] | what has expired, and which backup a time selects | `backup`, `autopilot` |
 //! | [`scrub`] | which backup is read back next | `autopilot` |
@@ -18,12 +16,11 @@
 //! 1. The command that sets the cluster's version carries the new timeline, and `state` stores it.
 //! 2. `node` and `host` tag each Raft message and peer RPC with it, and drop those of another
 //!    timeline (`gate.rs`).
-//! 3. `member` dials the peers that do not respond. It reports a conflict, or fences itself.
+//! 3. `lifecycle` has the silent peers dialed. It reports a conflict, or fences the member.
 //!
 //! # Invariants
 //!
 //! - An unknown timeline never blocks a peer.
-//! - A member with a quorum is never fenced.
 //! - A backup extends a chain only if the cluster is known to continue that chain.
 //!
 //! # What it does not know
@@ -38,8 +35,6 @@
 
 extern crate alloc;
 
-pub mod fencing;
-pub mod force;
 mod gate;
 pub mod retention;
 pub mod scrub;

@@ -95,6 +95,8 @@ pub use records::timeline::with_timeline;
 pub use records::users::{AuthCommandReport, TokenChange};
 pub use refusal::Refusal;
 pub use retention::Retention;
+#[doc(hidden)]
+pub use tables::applied_index;
 pub use verdict::{Completion, Verdict};
 
 /// A command, as a log entry holds it. [`Operation::of`] says what it means.

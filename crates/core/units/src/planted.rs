@@ -137,6 +137,9 @@ bugs! {
     TimelineUnchecked => "A member accepts the messages of another timeline.",
     UnknownContinuesChain => "A backup extends a chain with which it cannot be compared.",
     WallClockPrunes => "Retention relies on the wall clock alone.",
+
+    CoexistenceForgotten => "A restore fences a cluster that has seen it with a quorum.",
+    QuorumSurvivesForce => "Members with a quorum keep serving next to a forced successor.",
 }
 
 /// The number of the planted bug plus 1, or 0 if no bug is planted.

@@ -71,7 +71,7 @@ impl Directory {
         self.files.create(&path).map_err(|error| io("creating", &path, &error))
     }
 
-    pub(crate) fn rename(&self, from: &str, to: Name) -> Result<(), Fault> {
+    pub(crate) fn rename(&self, from: &str, to: impl Display) -> Result<(), Fault> {
         let (from, to) = (self.path.join(from), self.path.join(to.to_string()));
         self.files.rename(&from, &to).map_err(|error| io("renaming", &from, &error))
     }

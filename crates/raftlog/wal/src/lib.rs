@@ -37,6 +37,7 @@
 //! - A segment's head and its name are durable before an entry in it is acknowledged.
 //! - The sequence numbers of the segments in use have no gap. `install` leaves a gap on purpose:
 //!   segments before it do not belong to the log, whether or not they have been removed.
+//! - The last segment keeps allocated room for votes, so that a full disk cannot stop an election.
 //! - A record that was not written completely is discarded, and
 //!   [`Opened::repaired`](raftlog::Opened) reports it. Other damage is a fault.
 //! - Every read checks an entry's checksum, index and term.
@@ -55,12 +56,15 @@
 //!
 //! # Where to start
 //!
-//! [`Wal`]; `record.rs` for the format; `replay.rs` and `torn.rs` for how a log is opened.
+//! [`Wal`]; `record.rs` for the format; `replay.rs`, `torn.rs` and `leftovers.rs` for how a log is
+//! opened.
 
+mod checked;
 mod contents;
 mod directory;
 pub mod files;
 mod history;
+mod leftovers;
 mod open;
 mod reader;
 mod record;

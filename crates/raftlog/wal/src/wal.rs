@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::Instant;
 
+use home::EngineProgress;
 use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
 use units::{Entry, HardState, Index, Position, planted};
 
@@ -19,13 +20,17 @@ use crate::record::Encoder;
 use crate::replay::Replay;
 use crate::segment::{Name, Segment};
 
-/// The size that members allocate for a segment. Once a segment has reached this length, the next
-/// group goes to a new one. So the last group may exceed it. A segment that is longer when the log
-/// is opened, such as one of etcd with 64 MB, is filled to its length.
+/// The size that members allocate for a segment. A group that would nearly fill it goes to a new
+/// one, so only a very large group exceeds it. A segment that is longer when the log is opened,
+/// such as one of etcd with 64 MB, is filled to its length.
 ///
 /// Up to two and a half segments hold no entry that is needed, so they should be small. Each new
 /// one costs a sync of the directory, which takes far less time than writing this much.
 pub const SEGMENT_BYTES: u64 = 8_000_000;
+
+/// This fraction of a segment stays free while there is a next one. If the disk is full, it holds
+/// the votes and the first entries of thousands of terms.
+const SLACK_DIVISOR: u64 = 32;
 
 /// The most data that waits for a sync. A larger group is written and synced immediately, so that
 /// memory stays bounded.
@@ -143,7 +148,7 @@ impl Wal {
         // `open` needs the lock that this handle holds.
         drop(segment);
         // `open` also makes the directory's new name durable.
-        open::open(directory, segment_bytes)
+        open::open(directory, segment_bytes, None)
     }
 
     /// Opens the log in a directory. The log may be etcd's. If a crash interrupted the last write,
@@ -158,7 +163,22 @@ impl Wal {
         directory: &Path,
         segment_bytes: u64,
     ) -> Result<Opened, Fault> {
-        open::open(Directory::new(files, directory), segment_bytes)
+        open::open(Directory::new(files, directory), segment_bytes, None)
+    }
+
+    /// Like [`open`](Self::open), for the log of this engine. If an older copy was written over
+    /// the directory, the segments of the later state are renamed.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`open`](Self::open).
+    pub fn open_for_engine(
+        files: Arc<dyn Files>,
+        directory: &Path,
+        segment_bytes: u64,
+        engine: EngineProgress,
+    ) -> Result<Opened, Fault> {
+        open::open(Directory::new(files, directory), segment_bytes, Some(engine))
     }
 
     /// Reads the consecutive entries of a damaged log from index `first` on, as far as they are
@@ -241,10 +261,11 @@ impl Wal {
         if self.group.is_empty() && !self.changed && marker.is_none() {
             return Ok(());
         }
-        let full = self.end >= self.full_length();
         let sequence = self.segment.name.sequence + 1;
         let first = self.contents.lock().unwritten();
-        self.write(marker, full.then_some(Name { sequence, first }))?;
+        let next = self.next_segment(Name { sequence, first })?;
+        let full = next.is_some();
+        self.write(marker, next)?;
         // Until here, readers take the entries of the group from memory.
         let mut contents = self.contents.lock();
         if full {
@@ -260,6 +281,19 @@ impl Wal {
         Ok(())
     }
 
+    /// The segment with this name, unless the group goes to the current one. A write beyond the
+    /// allocated length would fail on a full disk, so the log moves on while it still has room.
+    fn next_segment(&mut self, name: Name) -> Result<Option<Segment>, Fault> {
+        let full_length = self.full_length();
+        if self.end >= full_length {
+            return self.take_prepared(name).map(Some);
+        }
+        let is_nearly_full =
+            self.end + self.group_bytes as u64 + full_length / SLACK_DIVISOR >= full_length;
+        let allocated = self.prepared.take_if(|_| is_nearly_full).and_then(|it| it.recv().ok());
+        Ok(allocated.map(|segment| segment.named(name, self.directory.path())))
+    }
+
     /// The length at which the current segment is full.
     fn full_length(&self) -> u64 {
         self.segment.room.max(self.segment_bytes)
@@ -268,10 +302,11 @@ impl Wal {
     /// Writes and syncs the group, the marker and the hard state. They go to the end of the current
     /// segment, or to the beginning of a new one. A new segment gets its name once its content is
     /// durable.
-    fn write(&mut self, marker: Option<&Marker>, next: Option<Name>) -> Result<(), Fault> {
-        let (segment, begin, filled) = match next {
+    fn write(&mut self, marker: Option<&Marker>, fresh: Option<Segment>) -> Result<(), Fault> {
+        let next = fresh.as_ref().map(|segment| segment.name);
+        let (segment, begin, filled) = match fresh {
             None => (Arc::clone(&self.segment), self.end, self.filled),
-            Some(name) => (Arc::new(self.take_prepared(name)?), 0, 0),
+            Some(segment) => (Arc::new(segment), 0, 0),
         };
         self.encoder.clear();
         if next.is_some() {
@@ -452,7 +487,8 @@ impl RaftLog for Wal {
             // The gap in the sequence numbers separates the new log from the old segments. The
             // index in the name tells etcd to start reading here.
             let sequence = wal.segment.name.sequence + 2;
-            wal.write(Some(marker), Some(Name { sequence, first: index }))?;
+            let segment = wal.take_prepared(Name { sequence, first: index })?;
+            wal.write(Some(marker), Some(segment))?;
             wal.marker = marker.clone();
             let mut contents = Contents::empty(marker.position);
             contents.push_segment(Arc::clone(&wal.segment), wal.end);

@@ -1,80 +1,44 @@
 //! Shows the member's timeline to its peers, and conflicting timelines to operators.
 
-use config::Config;
-use futures_util::future::join_all;
-use host::Handle;
+use axum::body::Body;
+use lifecycle::fencing::{ForkFacts, TimelineReport};
 use metrics::Page;
 use proto::autopilotpb::TimelineStatus;
 use recovery::Timeline;
-use recovery::fencing::{TimelineRecord, TimelineReport};
-use state::Member;
 use tokio::time::timeout;
-use tracing::{error, info};
+use tonic::Status;
 use units::NodeId;
 use upkeep::question::Question;
 
-use crate::pilot::Pilot;
+use crate::exchange::request;
+use crate::pilot::{Pilot, TimelineState};
 
-/// The endpoint of the peer port that returns a [`TimelineReport`] as JSON.
+/// The endpoint of the peer port that returns a [`TimelineReport`] as JSON. A PUT announces the
+/// report of another member.
 pub const PATH: &str = "/timeline";
 
-/// Copies the member's timeline and the other voters into its record. Replicas from `etcdd init`
-/// count as voters, because a recovery can begin on any such machine.
-pub fn update_record(handle: &Handle, config: &Config, record: &mut TimelineRecord) {
-    let (state, own) = (handle.published(), handle.identity());
-    let others = state.members.current.values().filter(|it| it.id != own.node.0);
-    let voters =
-        others.filter(|it| !it.is_learner || config.cluster.autopilot.machine_dir.is_some());
-    let urls = voters.flat_map(|voter| voter.peer_urls.clone()).collect();
-    record.update(own.cluster.0, state.timeline(), urls);
-}
-
-/// Logs that a peer URL has a conflicting timeline.
-pub fn log(own: &Timeline, url: &str, other: &TimelineReport) {
-    error!(
-        "remote-peer-url" = url,
-        "local-timeline" = %own,
-        "remote-timeline" = %other.timeline,
-        "remedy" = "`etcdctl doctor` shows how to keep either side",
-        "a peer is on another timeline of this cluster; no data is exchanged with it"
-    );
-}
+/// The announcements that wait for the monitor. Their senders repeat any that are dropped.
+const ANNOUNCEMENTS_MAX: usize = 16;
 
 impl Pilot {
-    /// The peer URLs at which another timeline may run. A member responds to peer RPCs only from
-    /// its own timeline, so a healthy cluster needs no further connections.
-    pub async fn unconfirmed_urls(&self, record: &TimelineRecord) -> Vec<String> {
-        if record.timeline.is_unknown() {
-            return Vec::new();
-        }
-        let ((_, members), leads) = (self.cluster(), self.handle.leading().ready);
-        let checked = members.current.values().filter(|member| leads || !member.is_learner);
-        let checks = Vec::from_iter(checked.map(|member| self.urls_if_silent(member)));
-        let mut others = [self.peer_urls(), record.former_peers.clone()].concat();
-        others.retain(|url| !members.current.values().any(|it| it.peer_urls.contains(url)));
-        [join_all(checks).await.concat(), others].concat()
+    /// Replaces the conflicts, each with its peer URL.
+    pub fn set_conflicts(&self, found: Vec<(String, TimelineReport)>) {
+        *self.run.timelines.conflicts.lock() = found;
     }
 
-    /// Replaces the conflicts, each with its peer URL, and logs the changes.
-    pub fn set_conflicts(&self, found: Vec<(String, TimelineReport)>) {
-        let (own, mut known) = (self.timeline_report().timeline, self.run.conflicts.lock());
-        for (url, report) in &found {
-            if !known.iter().any(|(at, former)| at == url && former.timeline == report.timeline) {
-                log(&own, url, report);
-            }
-        }
-        if found.is_empty() && !known.is_empty() {
-            info!("no reachable peer is on another timeline");
-        }
-        *known = found;
+    /// Replaces what the member's reports say about forks.
+    pub fn set_forks(&self, forks: ForkFacts) {
+        *self.run.timelines.forks.lock() = forks;
     }
 
     /// Adds the metric of the conflicts to a page.
     pub fn show_conflicts(&self, page: &mut Page) {
-        page.add("etcdd_timeline_conflicts", &[], self.run.conflicts.lock().len() as u64);
+        page.add("etcdd_timeline_conflicts", &[], self.run.timelines.conflicts.lock().len() as u64);
     }
 
-    pub(crate) fn timeline_report(&self) -> TimelineReport {
+    /// What this member says about its history.
+    #[must_use]
+    pub fn timeline_report(&self) -> TimelineReport {
         let state = self.handle.published();
         let registered = state.members.current.get(&self.handle.identity().node);
         let mut peer_urls = self.config.advertise_peer_urls.to_strings();
@@ -86,7 +50,35 @@ impl Pilot {
             timeline: Timeline::clone(state.timeline()),
             revision: state.snapshot.revision().0,
             has_leader: self.is_led(),
+            forks: self.run.timelines.forks.lock().clone(),
         }
+    }
+
+    /// Waits for the report of a member on another timeline. Dropping the future loses none.
+    pub async fn next_announcement(&self) -> TimelineReport {
+        let TimelineState { announcements, announced, .. } = &self.run.timelines;
+        loop {
+            if let Some(report) = announcements.lock().pop_front() {
+                return report;
+            }
+            announced.notified().await;
+        }
+    }
+
+    /// Whether a member responds to a peer RPC within an election timeout.
+    pub async fn responds(&self, member: NodeId) -> bool {
+        let asked = self.handle.ask(member, Question::Version(()));
+        matches!(timeout(self.config.election_timeout, asked).await, Ok(Some(_)))
+    }
+
+    pub(crate) async fn receive_announcement(&self, body: Body) -> Result<(), Status> {
+        let report = request(body).await?;
+        let mut waiting = self.run.timelines.announcements.lock();
+        if waiting.len() < ANNOUNCEMENTS_MAX {
+            waiting.push_back(report);
+            self.run.timelines.announced.notify_one();
+        }
+        Ok(())
     }
 
     /// This member's timeline, and the conflicting ones.
@@ -100,14 +92,6 @@ impl Pilot {
             })
         };
         let own = (self.config.advertise_peer_urls.to_strings().join(","), self.timeline_report());
-        (status(&own), self.run.conflicts.lock().iter().map(status).collect())
-    }
-
-    async fn urls_if_silent(&self, member: &Member) -> Vec<String> {
-        let asked = self.handle.ask(NodeId(member.id), Question::Version(()));
-        match timeout(self.config.election_timeout, asked).await {
-            Ok(Some(_)) => Vec::new(),
-            _ => member.peer_urls.clone(),
-        }
+        (status(&own), self.run.timelines.conflicts.lock().iter().map(status).collect())
     }
 }

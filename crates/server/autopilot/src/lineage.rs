@@ -9,8 +9,8 @@ use std::time::Duration;
 use config::Config;
 use datadir::RecoveryFiles;
 use futures_util::future::join_all;
+use lifecycle::fencing::TimelineRecord;
 use pki::MachineDir;
-use recovery::fencing::TimelineRecord;
 use recovery::{Timeline, TimelineId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -92,9 +92,14 @@ pub fn has_served(data: &Path) -> bool {
     Lineage::read(data).is_some()
 }
 
-/// Whether `--force-new-cluster` was interrupted on this data directory.
-pub fn is_force_unfinished(data: &Path) -> Result<bool, String> {
-    Ok(RecoveryFiles::at(data).force_token().map_err(|error| error.to_string())?.is_some())
+/// Whether a setup command ignores `--force-new-cluster` on this data directory.
+///
+/// # Errors
+///
+/// When the directory cannot be read.
+pub fn is_force_repeated(data: &Path, previous_had_flag: bool) -> Result<bool, String> {
+    let record = RecoveryFiles::at(data).force().map_err(|error| error.to_string())?;
+    Ok(lifecycle::force::is_command_repeated(previous_had_flag, &record))
 }
 
 /// The timeline of the data in this directory.

@@ -1,6 +1,6 @@
 //! What the pages and calls of a running member share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -8,15 +8,17 @@ use config::Config;
 use datadir::RecoveryFiles;
 use futures_util::future::join_all;
 use host::Handle;
+use lifecycle::fencing::{ForkFacts, TimelineReport};
+use lifecycle::force::{ForceRecord, LastStart};
 use parking_lot::Mutex;
 use pki::{Authorities, CaState, CertificateProfile, Credential, Keyring, MachineDir, Variables};
 use prost::Message;
 use proto::autopilotpb::{Certificate, Machine, Registry};
-use recovery::fencing::TimelineReport;
 use recovery::retention::{VersionTimer, keeps_credential};
 use serde::{Deserialize, Serialize};
 use state::{Level, Members, Refusal};
 use tls::Revocations;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tonic::Status;
 use tracing::info;
@@ -54,12 +56,21 @@ pub struct Listeners {
 pub(crate) struct MemberRun {
     pub(crate) id: String,
     pub(crate) began: Instant,
-    pub(crate) conflicts: Mutex<Vec<(String, TimelineReport)>>,
+    pub(crate) timelines: TimelineState,
     /// The public keys of the peer certificates that this member has used.
     pub(crate) peer_keys: Mutex<BTreeSet<String>>,
     /// The hash of the machine's credential.
     pub(crate) machine: Option<String>,
     registry_timer: Mutex<VersionTimer>,
+}
+
+/// What the member's timeline monitor shares with its endpoints.
+#[derive(Default)]
+pub(crate) struct TimelineState {
+    pub(crate) conflicts: Mutex<Vec<(String, TimelineReport)>>,
+    pub(crate) forks: Mutex<ForkFacts>,
+    pub(crate) announcements: Mutex<VecDeque<TimelineReport>>,
+    pub(crate) announced: Notify,
 }
 
 /// What an encrypted backup has besides the state.
@@ -114,11 +125,11 @@ impl Pilot {
     /// The pilot of this member.
     #[must_use]
     pub fn new(handle: &Handle, config: &Config) -> Self {
-        let (conflicts, peer_keys, registry_timer, listeners) = Default::default();
+        let (timelines, peer_keys, registry_timer, listeners) = Default::default();
         let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
         let machine = directory.and_then(|it| Some(pki::hash(it.credential().ok()?.secret)));
         let (id, began) = (pki::new_secret(), Instant::now());
-        let run = Arc::new(MemberRun { id, began, conflicts, peer_keys, machine, registry_timer });
+        let run = Arc::new(MemberRun { id, began, timelines, peer_keys, machine, registry_timer });
         Self { handle: handle.clone(), config: Arc::new(config.clone()), run, listeners }
     }
 
@@ -135,7 +146,9 @@ impl Pilot {
     /// When the file system reports an error.
     pub fn finish_force(&self) -> Result<(), String> {
         let files = RecoveryFiles::at(&self.config.data_dir);
-        files.set_force_token(None).map_err(|error| error.to_string())
+        let finish =
+            |stored| files.set_force(&ForceRecord { last_start: LastStart::WithoutFlag, ..stored });
+        files.force().and_then(finish).map_err(|error| error.to_string())
     }
 
     /// For how long this member has known this version of the registry.
@@ -149,10 +162,16 @@ impl Pilot {
 
     /// The peer URLs of the members, and of the machines that may return.
     pub(crate) fn peer_urls(&self) -> Vec<String> {
-        let (registry, members) = self.cluster();
-        let machines = registry.machines.iter().filter(|it| !it.is_revoked).map(|it| &it.peer_url);
-        let urls = members.current.values().flat_map(|member| &member.peer_urls).chain(machines);
-        BTreeSet::from_iter(urls).into_iter().cloned().collect()
+        let members = self.cluster().1;
+        let urls = members.current.values().flat_map(|member| member.peer_urls.clone());
+        BTreeSet::from_iter(urls.chain(self.machine_urls())).into_iter().collect()
+    }
+
+    /// The peer URLs of the machines that are not revoked.
+    #[must_use]
+    pub fn machine_urls(&self) -> Vec<String> {
+        let registry = self.cluster().0;
+        registry.machines.iter().filter(|it| !it.is_revoked).map(|it| it.peer_url.clone()).collect()
     }
 
     pub(crate) fn is_voter(&self) -> bool {

@@ -66,13 +66,16 @@ pub fn pages(pilot: &Pilot) -> Router {
     let show = async |State(pilot): State<Pilot>| answer(Ok(report(&pilot).await));
     let add = async |State(pilot): State<Pilot>, body: Body| answer(admit(&pilot, body).await);
     let timeline = async |State(pilot): State<Pilot>| json(&pilot.timeline_report());
+    let announce = async |State(pilot): State<Pilot>, body: Body| {
+        answer(pilot.receive_announcement(body).await)
+    };
     let describe = async |State(pilot): State<Pilot>, body: Body| {
         answer(member_reports::respond(&pilot, body).await)
     };
     Router::new()
         .route(member_reports::PATH, put(describe))
         .route(PATH, get(show))
-        .route(conflicts::PATH, get(timeline))
+        .route(conflicts::PATH, get(timeline).put(announce))
         .route(MEMBERS_PATH, put(add))
         .with_state(pilot.clone())
 }

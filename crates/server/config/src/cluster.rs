@@ -53,6 +53,8 @@ pub struct ClusterConfig {
     pub force_again: String,
     /// What follows `@` in `--force-new-cluster-on`. Each ID acts only once on a data directory.
     pub force_id: Option<String>,
+    /// Whether `--force-new-cluster-on` is set.
+    force_names_member: bool,
     /// Whether the force counts as interrupted until `etcdd join` has finished its own steps.
     pub force_has_more_steps: bool,
     /// `--corrupt-check-time`; `None` disables the check.
@@ -94,6 +96,13 @@ pub struct JournalConfig {
 }
 
 impl ClusterConfig {
+    /// Whether a repeated `--force-new-cluster` is ignored, because many members may share it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn force_acts_once(&self) -> bool {
+        self.autopilot.is_on || self.force_names_member
+    }
+
     pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
         check_discovery(settings).map_err(|why| BadConfig::Cluster(why.to_owned()))?;
         let duration = |flag| settings.value(flag).positive_duration();
@@ -119,6 +128,7 @@ impl ClusterConfig {
                 name => name.split('@').next() == Some(settings.text("name")),
             },
             force_id: settings.text("force-new-cluster-on").split_once('@').map(|it| it.1.into()),
+            force_names_member: !settings.text("force-new-cluster-on").is_empty(),
             force_has_more_steps: false,
             force_again: settings.text("force-new-cluster-again").to_owned(),
             corrupt_check_interval: interval(settings, "corrupt-check-time")?,

@@ -24,7 +24,7 @@ use state::{Machine, Published};
 use units::{Index, Time};
 
 use self::keyspace::Keyspace;
-use crate::directory::{PartNames, log_folder};
+use crate::directory::{PartNames, engine_progress, log_folder};
 use crate::etcd::separate;
 use crate::log::{Log, each_chunk};
 use crate::progress::Tell;
@@ -222,7 +222,10 @@ impl Stopped {
     ) -> Result<(Opened, Arc<dyn Backend>), Error> {
         let copies = ["log", "engine"].map(|name| target.scratch.join(name));
         source.copy(&copies, tell)?;
-        open(&self.chosen, &copies[0], &copies[1])
+        let backend = self.chosen.engine.open_for_tools(&copies[1]).map_err(Error::Engine)?;
+        let progress = engine_progress(&self.root.join("member"), &*backend)?;
+        let opened = self.chosen.log.open_for_engine(&site(&copies[0]), progress);
+        Ok((opened.map_err(Error::Raftlog)?, backend))
     }
 
     /// Checks, after the log was applied, that the cluster knows the member that wrote it.

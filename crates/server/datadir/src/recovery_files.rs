@@ -3,6 +3,7 @@
 //! ```text
 //!   DIR/member/timeline.json   the timeline, the other voters, and whether the member is fenced
 //!   DIR/member/forced          a token and the peer URLs, while --force-new-cluster is set
+//!   DIR/member/forced-ids      the used IDs of --force-new-cluster-on, one in each line
 //! ```
 
 use std::fs::{self, File, Permissions};
@@ -10,7 +11,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use recovery::fencing::TimelineRecord;
+use lifecycle::fencing::TimelineRecord;
+use lifecycle::force::{ForceRecord, LastStart};
 
 use crate::Error;
 use crate::directory::{FORCE_IDS, FORCE_TOKEN, TIMELINE, refused, sync_directory};
@@ -53,41 +55,38 @@ impl RecoveryFiles {
         self.write(TIMELINE, (!record.is_blank()).then_some(&text))
     }
 
-    /// The [token](recovery::force) of the last start with `--force-new-cluster`.
+    /// What the directory remembers about `--force-new-cluster`.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read.
-    pub fn force_token(&self) -> Result<Option<String>, Error> {
-        Ok(self.read(FORCE_TOKEN)?.map(|bytes| String::from_utf8(bytes).unwrap_or_default()))
+    /// When a file cannot be read.
+    pub fn force(&self) -> Result<ForceRecord, Error> {
+        let text = |name| -> Result<_, Error> {
+            Ok(self.read(name)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+        };
+        Ok(ForceRecord {
+            last_start: LastStart::parse(text(FORCE_TOKEN)?.as_deref()),
+            used_ids: text(FORCE_IDS)?.unwrap_or_default().lines().map(String::from).collect(),
+        })
     }
 
-    /// Stores or removes that token.
+    /// Stores what differs in this record. The two files are those that release 0.1.4 reads.
     ///
     /// # Errors
     ///
     /// When the file system reports an error.
-    pub fn set_force_token(&self, token: Option<&str>) -> Result<(), Error> {
-        self.write(FORCE_TOKEN, token)
-    }
-
-    /// The IDs of `--force-new-cluster-on` with which this member has started, one in each line.
-    ///
-    /// # Errors
-    ///
-    /// When the file cannot be read.
-    pub fn force_ids(&self) -> Result<String, Error> {
-        Ok(String::from_utf8_lossy(&self.read(FORCE_IDS)?.unwrap_or_default()).into_owned())
-    }
-
-    /// Adds such an ID.
-    ///
-    /// # Errors
-    ///
-    /// When the file cannot be replaced.
-    pub fn add_force_id(&self, id: Option<&str>) -> Result<(), Error> {
-        let Some(id) = id else { return Ok(()) };
-        self.write(FORCE_IDS, Some(&format!("{}{id}\n", self.force_ids()?)))
+    pub fn set_force(&self, record: &ForceRecord) -> Result<(), Error> {
+        let stored = self.force()?;
+        if stored.last_start != record.last_start {
+            self.write(FORCE_TOKEN, record.last_start.text().as_deref())?;
+        }
+        if stored.used_ids != record.used_ids {
+            self.write(
+                FORCE_IDS,
+                Some(&record.used_ids.iter().fold(String::new(), |all, id| all + id + "\n")),
+            )?;
+        }
+        Ok(())
     }
 
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {

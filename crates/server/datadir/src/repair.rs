@@ -33,7 +33,7 @@ impl DataDir {
     ///
     /// When the file system reports an error.
     pub fn leave_note(&self, note: RepairNote, why: &str) -> Result<(), Error> {
-        self.write_note(&self.path_of(note), why)
+        self.write_note(&self.note_path(note), why)
     }
 
     /// Notes durably that the other members have another history, and how that has shown.
@@ -61,7 +61,7 @@ impl DataDir {
     ///
     /// When the file system reports an error.
     pub fn clear_note(&self, note: RepairNote) -> Result<(), Error> {
-        let note = self.path_of(note);
+        let note = self.note_path(note);
         removed(&note, fs::remove_file(&note).and_then(|()| self.sync_names()))
     }
 
@@ -108,7 +108,7 @@ impl DataDir {
             return Ok(());
         }
         let notes = [RepairNote::Damaged, RepairNote::LeftOpen, RepairNote::Removed];
-        for note in notes.map(|note| self.path_of(note)) {
+        for note in notes.map(|note| self.note_path(note)) {
             removed(&note, fs::remove_file(&note))?;
         }
         let copy = self.copy();
@@ -150,7 +150,7 @@ impl DataDir {
             RepairNote::Stale,
             RepairNote::Removed,
         ] {
-            if let Some(why) = read_note(&self.path_of(note))? {
+            if let Some(why) = read_note(&self.note_path(note))? {
                 return Ok(Some((note, why)));
             }
         }
@@ -190,7 +190,9 @@ impl DataDir {
         self.repair().join("former")
     }
 
-    fn path_of(&self, note: RepairNote) -> PathBuf {
+    /// The file of a note.
+    #[must_use]
+    pub fn note_path(&self, note: RepairNote) -> PathBuf {
         self.repair().join(match note {
             RepairNote::Damaged => "damaged",
             RepairNote::Forked => "forked",

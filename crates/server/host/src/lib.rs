@@ -61,6 +61,7 @@
 
 mod compat;
 mod config;
+mod data_extent;
 mod disks;
 mod error;
 mod handle;
@@ -87,6 +88,7 @@ mod upkeep_tasks;
 
 pub use compat::{Ending, Unrepaired};
 pub use config::{CHECKPOINT_BYTES_MIN, Config, Journaling, Resources};
+pub use data_extent::data_extent;
 pub use disks::space::{Disk, DiskSpace, MeasureSpace, Space};
 pub use disks::{
     AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, OpenJournal, Pace, SYNC_GAP_MAX,

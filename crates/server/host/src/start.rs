@@ -26,7 +26,7 @@ use watch::Hub;
 use self::recovery::force_new_cluster;
 use self::wiring::Foundation;
 use crate::config::{Config, Journaling, Resources};
-use crate::disks::space::{Space, SpaceLevel};
+use crate::disks::space::Space;
 use crate::disks::{MeteredEngine, MeteredLog, Pace, Stores, raise_mark};
 use crate::error::{StopReason, io_failure};
 use crate::handle::Handle;
@@ -153,7 +153,7 @@ fn launch(
         check_high_water_mark(mark, &opened, &config)?;
     }
     // Until the first check, every disk counts as ample, so this comes before all requests.
-    space.check(SpaceLevel::Ample);
+    space.check(backend.stats());
 
     let clock = Clock::start();
     // With a journal, many members come and go, and some have the same low bits in their IDs.
@@ -169,8 +169,7 @@ fn launch(
     // another start or another member again, so it is drawn like the ids of requests.
     let first_read = ReadTicket(ids.draw());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
-    let node = Node::new(node, node::Start { applied, log }, machine_of_consensus)
-        .leaving_free(space.low_threshold());
+    let node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
     let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
     if let Some(timeline) = published.enforced_timeline(identity.node) {
         node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));
@@ -181,7 +180,8 @@ fn launch(
     let hub = Hub::new(config.watch, published.snapshot.revision(), published.snapshot.compacted());
     let stores = Stores::new(backend, opened.log.reader(), Arc::clone(&pace));
     let orderer = Orderer::new(node).gathering_after(GATHERING_AFTER);
-    let metered_log = MeteredLog::new(opened.log, Arc::clone(&metrics), Arc::clone(&pace));
+    let metered_log =
+        MeteredLog::new(opened.log, Arc::clone(&metrics), Arc::clone(&pace), space.free_space());
     let log_writer = LogWriter::new(Box::new(metered_log));
     let applier = applier(machine, hub, &config, pace, resources.memory.shares().heads);
     let upkeep = upkeep(clock, &config, &published, &*transport);

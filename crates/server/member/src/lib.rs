@@ -46,6 +46,7 @@
 //! | `start` | the effects of [`lifecycle::start`], which decides how a member starts |
 //! | `serving` | the servers, and the front ends that features choose |
 //! | `autopilot_tasks` | joins the crate `autopilot` to a running member |
+//! | `timelines` | the effects of [`lifecycle::timeline_monitor`] |
 //! | `plan` | makes the parts from the configuration |
 //! | `peer_client`, `security`, `failure` | questions to peers over HTTP; TLS; why a member ends |
 //! | `parts` | the available parts |
@@ -54,7 +55,6 @@ mod assembly;
 mod autopilot_tasks;
 mod conversion;
 mod failure;
-mod force;
 mod log;
 mod member;
 mod parts;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use autopilot::{certificates, presence, settings};
+use autopilot::{certificates, settings};
 use config::Error;
 use host::Handle;
 use lifecycle::{Ending, Lifecycle, Next, StopReason};
@@ -12,12 +12,11 @@ use services::Services;
 use tracing::{info, warn};
 
 use crate::failure::{End, Failure};
-use crate::force;
 use crate::plan::{CheckedConfig, Plan};
+use crate::root_password;
 use crate::serving::{Addresses, Routes, Servers, log_lines};
 use crate::start::{self, Running};
 use crate::time_sampler::TimeSampler;
-use crate::{root_password, timelines};
 
 /// A running member. It serves its peers from the start, and its clients after it has joined its
 /// cluster. If it is dropped before [`stop`](Self::stop) is called, it ends as if its process was
@@ -37,6 +36,17 @@ impl Member {
         checked: CheckedConfig,
         routes: Option<Routes>,
     ) -> Result<Self, End> {
+        // Routes can be made only once.
+        let can_start_again = routes.is_none();
+        match Box::pin(Self::start_once(checked.clone(), routes)).await {
+            Err(end) if end.next == Next::Force && can_start_again => {
+                Box::pin(Self::start_once(checked, None)).await
+            }
+            started => started,
+        }
+    }
+
+    async fn start_once(checked: CheckedConfig, routes: Option<Routes>) -> Result<Self, End> {
         let (addresses, peers) = Addresses::bind(&checked.config).await?;
         let root_password = root_password::read(&checked.config)?;
         if let Some(directory) =
@@ -50,13 +60,6 @@ impl Member {
             }
         }
         let plan = Arc::new(Plan::new(checked)?);
-        Box::pin(timelines::check_start(&plan)).await?;
-        if plan.config.cluster.force_new && plan.config.cluster.autopilot.is_on {
-            let connector = plan.reach().connector;
-            Box::pin(presence::check_quorum_lost(&plan.config, &connector))
-                .await
-                .map_err(|why| force::refuse(&plan.config, plan.force_token.as_deref(), why))?;
-        }
         let mut servers = addresses.serve(&plan, routes);
         // Boxed, because the future is large and its caller lives as long as the member.
         let started = tokio::select! {
@@ -70,6 +73,9 @@ impl Member {
             Ok(started) => started,
             Err(end) => {
                 servers.end().await;
+                if let Some(audit) = &plan.audit {
+                    audit.stop().await;
+                }
                 if end.next == Next::Retire {
                     Box::pin(certificates::retire(&plan.config)).await;
                 }
@@ -129,9 +135,9 @@ impl Member {
             StopReason::Requested => return Ok(()),
             reason => Failure::Stopped(reason),
         };
-        let end = self
-            .end
-            .get_or_init(|| start::conclude(&mut self.lifecycle.lock(), &self.plan, reason));
+        let handle = Some(&self.running.handle);
+        let conclude = || start::conclude(&mut self.lifecycle.lock(), &self.plan, handle, reason);
+        let end = self.end.get_or_init(conclude);
         if end.next != Next::Retire {
             return Err(end.clone());
         }
@@ -176,7 +182,15 @@ impl Member {
         }
         closing("closed etcd server");
         match running.handle.stopped().await {
-            StopReason::Requested | StopReason::Removed => Ok(()),
+            StopReason::Requested => {
+                if plan.chosen.stores.log.is_durable()
+                    && let Err(error) = plan.data.note_clean_stop()
+                {
+                    warn!("error" = %error, "failed to note the clean stop");
+                }
+                Ok(())
+            }
+            StopReason::Removed | StopReason::ForceDue => Ok(()),
             reason => Err(Failure::Stopped(reason).into_error()),
         }
     }

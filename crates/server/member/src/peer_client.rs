@@ -7,12 +7,13 @@ use std::time::Duration;
 use autopilot::conflicts;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use hyper::{Request, StatusCode, Uri, header};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use hyper::{Method, Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
+use lifecycle::fencing::TimelineReport;
 use lifecycle::peer_versions::{Finding, ProbedPeer};
 use lifecycle::{ConversionStatus, Membership};
 use recovery::Timeline;
-use recovery::fencing::TimelineReport;
 use state::Member;
 use tls::http1::Connection;
 use tls::{Connector, innermost};
@@ -27,6 +28,9 @@ use crate::parts::TransportPart;
 
 /// Limit of an answer, in bytes. It has room for thousands of members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// How long a joining member waits for each of its peers, as in etcd.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cluster whose members count in a probe.
 #[derive(Debug)]
@@ -78,6 +82,12 @@ impl<'a> Reach<'a> {
             .with_local_address(local_address);
         Self { connector, transport, tls, local_address, timeout: config.connect_timeout() }
     }
+
+    /// The same, with the time that etcd takes to ask so many peers one after the other.
+    fn for_slow_peers(self, peers: usize) -> Self {
+        let timeout = self.timeout.max(JOIN_TIMEOUT) * u32::try_from(peers).unwrap_or(u32::MAX);
+        Self { connector: self.connector.with_connect_timeout(timeout), timeout, ..self }
+    }
 }
 
 /// Asks all these members at the same time which programs they run.
@@ -94,6 +104,46 @@ pub(crate) async fn programs(
         });
     }
     join_all(probes).await
+}
+
+/// Like [`programs`]. If none of them responds in time, it waits for the first one that does.
+pub(crate) async fn programs_to_join(
+    members: Vec<Member>,
+    cluster: ClusterId,
+    reach: Reach<'_>,
+) -> Vec<ProbedPeer> {
+    let expected = &Expected::Id(cluster);
+    let found = programs(members.clone(), expected, &reach).await;
+    if !found.iter().all(ProbedPeer::is_silent) {
+        return found;
+    }
+    let reach = &reach.for_slow_peers(members.len());
+    let probe = |member| programs(vec![member], expected, reach);
+    let (mut probes, mut found) =
+        (FuturesUnordered::from_iter(members.into_iter().map(probe)), Vec::new());
+    while found.iter().all(ProbedPeer::is_silent)
+        && let Some(peer) = probes.next().await
+    {
+        found.extend(peer);
+    }
+    found
+}
+
+/// Like [`membership`]. If no member has a list in time, it waits for the first one that has.
+pub(crate) async fn membership_to_join(urls: &[Url], reach: Reach<'_>) -> Option<Membership> {
+    if let Some(found) = membership(urls, &reach).await {
+        return Some(found);
+    }
+    let reach = &reach.for_slow_peers(urls.len());
+    let mut requests = FuturesUnordered::from_iter(urls.iter().map(|url| members_of(url, reach)));
+    while let Some(response) = requests.next().await {
+        match response {
+            Ok(found) if !found.members.is_empty() => return Some(found),
+            Ok(_) => {}
+            Err(error) => tracing::debug!("error" = error, "failed to get cluster response"),
+        }
+    }
+    None
 }
 
 /// Asks one member after the other for the list of members. Returns `None` if none of them has one.
@@ -142,6 +192,19 @@ pub(crate) async fn timeline_at(url: &str, reach: &Reach<'_>) -> Option<Timeline
         serde_json::from_slice(&response.map_err(described)??.0).map_err(described)
     };
     asked.await.inspect_err(|error| tracing::debug!("error" = error, "found no timeline")).ok()
+}
+
+/// Sends this member's report to a peer URL. The monitor repeats that, so it may fail.
+pub(crate) async fn announce(url: &str, report: &TimelineReport, reach: &Reach<'_>) {
+    let sent = async {
+        let url = url.parse::<Url>().map_err(described)?;
+        let body = Some(serde_json::to_string(report).map_err(described)?);
+        let response = time::timeout(reach.timeout, request(&url, conflicts::PATH, body, reach));
+        response.await.map_err(described)?
+    };
+    if let Err(error) = sent.await {
+        tracing::debug!("error" = error, "failed to announce the timeline");
+    }
 }
 
 #[cfg_attr(not(feature = "transport-etcd"), expect(unused_variables, reason = "nothing probes"))]
@@ -211,45 +274,57 @@ async fn members_of(url: &Url, reach: &Reach<'_>) -> Result<Membership, String> 
     Ok(Membership { cluster, members })
 }
 
-/// Connects to a member, and returns what [`get`] returns.
 async fn page(
     url: &Url,
     path: &str,
     reach: &Reach<'_>,
 ) -> Result<(Bytes, Option<ClusterId>), String> {
+    request(url, path, None, reach).await
+}
+
+/// Connects to a member, and returns what [`exchange`] returns.
+async fn request(
+    url: &Url,
+    path: &str,
+    body: Option<String>,
+    reach: &Reach<'_>,
+) -> Result<(Bytes, Option<ClusterId>), String> {
     match url.scheme() {
         Scheme::Http => {
             let stream = reach.connector.connect_plain(url.host(), url.port()).await;
-            get(stream.map_err(described)?, url, path).await
+            exchange(stream.map_err(described)?, url, path, body).await
         }
         Scheme::Https => {
             let stream = reach.connector.connect(url.host(), url.port()).await;
-            get(stream.map_err(described)?, url, path).await
+            exchange(stream.map_err(described)?, url, path, body).await
         }
         Scheme::Unix | Scheme::Unixs => {
             let Target { uri, .. } = Target::parse(url.as_str(), false)?;
             let uri: Uri = uri.parse().map_err(described)?;
             let mut connector = reach.connector.clone().with_unix_socket(url.host());
             let stream = connector.call(uri).await.map_err(described)?;
-            get(stream.into_inner(), url, path).await
+            exchange(stream.into_inner(), url, path, body).await
         }
         Scheme::Quic => {
             let stream = reach.transport.open_tunnel(reach.local_address, url, reach.tls).await;
-            get(stream.map_err(described)?, url, path).await
+            exchange(stream.map_err(described)?, url, path, body).await
         }
     }
 }
 
-/// Sends a GET request. Returns the body, and the cluster in the answer's headers.
-async fn get(
+/// Sends a GET request, or a PUT with a body. Returns the body, and the cluster in the headers.
+async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     url: &Url,
     path: &str,
+    body: Option<String>,
 ) -> Result<(Bytes, Option<ClusterId>), String> {
-    let request = Request::get(path)
+    let request = Request::builder()
+        .method(if body.is_some() { Method::PUT } else { Method::GET })
+        .uri(path)
         .header(header::HOST, url.address())
         .header(header::CONNECTION, "close")
-        .body(String::new())
+        .body(body.unwrap_or_default())
         .map_err(described)?;
     let connection = Connection::over(TokioIo::new(stream)).await.map_err(described)?;
     let answer = connection.exchange(request, ANSWER_BYTES_MAX).await;

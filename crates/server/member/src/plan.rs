@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use autopilot::conflicts;
 use axum::Router;
 use backend::{Backend, Fault, Stats};
 use budget::Shares;
@@ -15,7 +14,6 @@ use datadir::etcd::Adoption;
 use datadir::{DataDir, JournalConnector, RecoveryFiles};
 use host::{
     Ending, Handle, Inbox, Inline, Journaling, MakeConsensus, Parts, Resources, Scratch, Space,
-    StopReason,
 };
 use lifecycle::Flags;
 use links::SNAPSHOT_BYTES_PER_SECOND;
@@ -31,7 +29,6 @@ use transport::{Peer, Sink, Transport};
 use units::NodeId;
 
 use crate::failure::Failure;
-use crate::force;
 use crate::log::audit::AuditWriter;
 use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, TransportSite};
 use crate::peer_client::Reach;
@@ -55,8 +52,6 @@ pub(crate) struct Plan {
     pub(crate) audit: Option<AuditWriter>,
     /// The map from time to revision.
     pub(crate) times: Arc<Mutex<TimeMap>>,
-    /// Is set if the member was started with `--force-new-cluster`, even if that is ignored.
-    pub(crate) force_token: Option<String>,
     pub(crate) release: &'static str,
 }
 
@@ -66,8 +61,8 @@ pub(crate) struct OpenedStorage {
     pub(crate) log: Opened,
     /// The other members, if its own state does not know them yet.
     pub(crate) peers: Vec<Peer>,
-    /// Whether it was a member before. A journal's member has another ID nevertheless.
-    pub(crate) is_restarted: bool,
+    /// Whether it first removes all other members.
+    pub(crate) forces: bool,
 }
 
 /// How often the engine is synced by default. After a crash, a member applies the entries of about
@@ -141,10 +136,9 @@ pub(crate) struct PeerServices {
 impl Plan {
     /// Checks the files for TLS, and makes the missing certificates.
     pub(crate) fn new(
-        CheckedConfig { mut config, chosen, release }: CheckedConfig,
+        CheckedConfig { config, chosen, release }: CheckedConfig,
     ) -> Result<Self, Error> {
         let audit = AuditWriter::start(&config.cluster.audit).map_err(Error::Log)?;
-        let force_token = force::settle(&mut config, &chosen.stores)?;
         let security = Security::open(&config, &*chosen.transport)?;
         let data = DataDir::at(&config.site(), &chosen.stores);
         let mut resources = Resources::default();
@@ -166,7 +160,6 @@ impl Plan {
             resources,
             audit,
             times: Arc::default(),
-            force_token,
             release,
         })
     }
@@ -178,9 +171,9 @@ impl Plan {
             joins: config.initial_cluster_state == ClusterState::Existing,
             has_journal: chosen.journal.is_some(),
             auto_repair: config.cluster.auto_repair,
-            autopilot: config.cluster.autopilot.is_on && !config.cluster.force_new,
+            autopilot: config.cluster.autopilot.is_on,
             restores: config.cluster.autopilot.restores,
-            force_new: config.cluster.force_new,
+            force_new: false,
             checks_data: config.initial_corrupt_check,
             allows_outdated_etcd: config.cluster.allow_outdated_etcd,
             learners_max: config.learners_max,
@@ -386,6 +379,11 @@ impl Plan {
         self.chosen.stores.log.open(&self.data.log_site()).map_err(Error::Raftlog)
     }
 
+    /// Opens the existing log of this engine.
+    pub(crate) fn open_log_of(&self, engine: &dyn Backend) -> Result<Opened, Error> {
+        Ok(self.data.open_log(&self.chosen.stores, engine)?)
+    }
+
     /// How to connect to other members before the transport runs.
     pub(crate) fn reach(&self) -> Reach<'_> {
         Reach::new(&self.config, &*self.chosen.transport, &self.security.among_peers)
@@ -399,7 +397,7 @@ impl Plan {
         among_peers: AmongPeers,
         distrusts_peers: bool,
     ) -> Result<(Handle, PeerServices), Failure> {
-        let OpenedStorage { engine: (backend, space), log, peers, is_restarted } = storage;
+        let OpenedStorage { engine: (backend, space), log, peers, forces } = storage;
         let inbox = Arc::new(Inbox::default());
         let (transport, peer_services) =
             self.transport(log.identity, among_peers, Arc::clone(&inbox) as _)?;
@@ -407,17 +405,9 @@ impl Plan {
         let consensus: MakeConsensus =
             Box::new(move |now, config, start| consensus.make(now, config, start, cluster));
         let runtime = Runtime::current();
-        let former_commit = log.hard_state.commit;
         let parts = Parts { log, backend, consensus, transport, inbox, space, runtime };
-        // As in etcd, the flag has no effect on a member without data.
-        let force_new_cluster = self.config.cluster.force_new && is_restarted;
         let (usual, mut resources) = (self.host_config(), self.resources.clone());
         resources.distrusts_peers = distrusts_peers;
-        let files = self.recovery_files();
-        let former_token = files.force_token()?;
-        if force_new_cluster {
-            files.set_force_token(Some(force::UNFINISHED))?;
-        }
         let handle = if let Some(journaling) = self.journaling() {
             let config = host::Config { trim: JOURNAL_TRIM, ..usual };
             host::start_journaled(parts, config, resources, journaling)
@@ -425,45 +415,11 @@ impl Plan {
             let is_synced =
                 self.chosen.stores.log.is_durable() && !self.data.log_site().skips_syncs;
             resources.high_water_mark = is_synced.then(|| self.data.high_water_mark());
-            let config = host::Config { force_new_cluster, scratch: Some(self.scratch()), ..usual };
+            let config =
+                host::Config { force_new_cluster: forces, scratch: Some(self.scratch()), ..usual };
             host::start_with(parts, config, peers, resources)
         };
-        if force_new_cluster
-            && let Err(
-                StopReason::Unfit(_) | StopReason::LogAndEngineMismatch(_) | StopReason::Removed,
-            ) = handle
-        {
-            // These refusals leave no force half done.
-            files.set_force_token(former_token.as_deref())?;
-        }
-        let handle = handle.map_err(|reason| match reason {
-            StopReason::LogAndEngineMismatch(what) => {
-                let (log, engine) = (self.data.log.display(), self.data.engine.display());
-                Error::DataDir(format!(
-                    "the raft log in {log} does not match the data in {engine}: {what}; {}",
-                    self.salvage_hint()
-                ))
-                .into()
-            }
-            reason => Failure::Stopped(reason),
-        })?;
-        // Only the finished recovery makes the forgotten promises of an outdated log harmless.
-        if force_new_cluster {
-            self.data.clear_outdated()?;
-            let mut record = files.timeline()?;
-            conflicts::update_record(&handle, &self.config, &mut record);
-            files.set_timeline(&record)?;
-        }
-        if files.force_token()? != self.force_token {
-            files.set_force_token(self.force_token.as_deref())?;
-        }
-        if self.force_token.is_some() {
-            files.add_force_id(self.config.cluster.force_id.as_deref())?;
-        }
-        if force_new_cluster {
-            force::log_finished(&handle, former_commit);
-        }
-        Ok((handle, peer_services))
+        Ok((handle.map_err(Failure::Stopped)?, peer_services))
     }
 
     fn journaling(&self) -> Option<Journaling> {

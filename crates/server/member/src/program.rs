@@ -38,9 +38,6 @@ const EXIT_SYNTAX: u8 = 2;
 /// The exit code of Go's programs when they panic.
 const EXIT_PANIC: u8 = 2;
 
-/// The log line of a journal's member that has expired, or was removed.
-const STARTING_AGAIN: &str = "starting again as a new member";
-
 /// Does what the arguments (without the program's name) and the environment ask for: shows the help
 /// or the version, or runs a member until it receives SIGTERM or SIGINT. With `--auto-repair` or
 /// a journal, a damaged engine makes the process execute its own program again. A journal's member
@@ -112,8 +109,8 @@ pub fn run_of(
 fn go_on(End { error, next }: End, log: &Log) -> ExitCode {
     match next {
         // It has expired during its start, or has routes that cannot be made again.
-        Next::Rejoin => {
-            warn!("{STARTING_AGAIN}");
+        Next::Rejoin | Next::Force => {
+            log_restart(next);
             let error = execute_again().to_string();
             last_word(log, LogLevel::Fatal, "failed to restart", ("error", &error));
             return ExitCode::FAILURE;
@@ -136,6 +133,13 @@ fn go_on(End { error, next }: End, log: &Log) -> ExitCode {
     };
     last_word(log, LogLevel::Fatal, message, ("error", &error.to_string()));
     ExitCode::FAILURE
+}
+
+/// The monitor has logged why a force is due.
+fn log_restart(next: Next) {
+    if next == Next::Rejoin {
+        warn!("starting again as a new member");
+    }
 }
 
 /// Replaces this process with a new start of the same program. That ends all threads, also those of
@@ -277,9 +281,11 @@ fn serve(
             };
             match ended {
                 None => return Ok(member.stop().await?),
-                Some(Err(end)) if end.next == Next::Rejoin && can_start_again => {
+                Some(Err(end))
+                    if matches!(end.next, Next::Rejoin | Next::Force) && can_start_again =>
+                {
                     member.stop().await?;
-                    warn!("{STARTING_AGAIN}");
+                    log_restart(end.next);
                 }
                 Some(Err(end)) if end.next == Next::SyncAndFail => {
                     member.stop().await?;

@@ -10,18 +10,21 @@ mod discovery;
 mod early_peer_port;
 mod files;
 mod journal;
+mod recovery_effects;
 mod refusals;
 mod repair;
 mod running;
 
 use std::sync::Arc;
 
-use config::{Config, Error};
-use host::Incident;
-use lifecycle::{Cause, Effect, Event, Lifecycle, Next, RepairNote, StopReason};
+use config::{ClusterState, Config, Error};
+use host::{Handle, Incident};
+use lifecycle::fencing::TimelineRecord;
+use lifecycle::{
+    Cause, Effect, Ending, Event, Lifecycle, Next, RepairNote, StartRefusal, StopReason,
+};
 use listen::Bound;
 use parking_lot::Mutex;
-use recovery::fencing::TimelineRecord;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -67,7 +70,8 @@ pub(crate) async fn run(
         is_repaired: false,
         running: None,
     };
-    let (mut machine, mut event) = (Lifecycle::new(plan.flags()), Event::Done);
+    let facts = blocking(plan, recovery_effects::facts).await?;
+    let (mut machine, mut event) = (Lifecycle::new(plan.flags()).with_recovery(facts), Event::Done);
     let end = loop {
         let effect = machine.next(event);
         match effect {
@@ -80,7 +84,10 @@ pub(crate) async fn run(
         }
         event = match start.carry_out(effect).await {
             Ok(event) => event,
-            Err(failure) => break conclude(&mut machine, plan, failure),
+            Err(failure) => {
+                let handle = start.running.as_ref().map(|running| &running.handle);
+                break conclude(&mut machine, plan, handle, failure);
+            }
         };
     };
     start.peer_port.close().await;
@@ -88,30 +95,46 @@ pub(crate) async fn run(
         conversion.cancel().await;
     }
     if let Some(running) = &start.running
-        && matches!(end.next, Next::Rejoin | Next::SyncAndFail)
+        && matches!(end.next, Next::Rejoin | Next::SyncAndFail | Next::Force)
     {
-        // The stop syncs the engine, which is all that a journal's member stores.
+        // The stop frees the locks for the next start. It also syncs the engine, which is all that
+        // a journal's member stores.
         running.handle.stop().await;
     }
     Err(end)
 }
 
-/// Tells the machine of a failure, and leaves the note that it asks for.
-pub(crate) fn conclude(machine: &mut Lifecycle, plan: &Plan, failure: Failure) -> End {
+/// Tells the machine of a failure, and writes what it asks for. This blocks on the disk.
+pub(crate) fn conclude(
+    machine: &mut Lifecycle,
+    plan: &Plan,
+    handle: Option<&Handle>,
+    failure: Failure,
+) -> End {
     let mut event = Event::Failed(failure.cause());
     loop {
-        event = match machine.next(event) {
+        let written = match machine.next(event) {
+            Effect::End { refusal: Some(StartRefusal::Fenced(fence)), next } => {
+                let error = Error::Ended(Ending::Unfit(refusals::fenced(&fence, plan)));
+                return End { error, next };
+            }
             Effect::End { next, .. } => {
                 return End { error: refusals::of_failure(failure, plan), next };
             }
-            Effect::Note(note) => match leave_note(plan, note, &failure) {
-                Ok(()) => Event::Done,
-                Err(error) => {
-                    warn!("error" = %error, "failed to prepare a repair");
-                    Event::Failed(Cause::Other)
-                }
-            },
-            effect => unreachable!("{effect:?} cannot follow a failure"),
+            Effect::MeasureData(index) => {
+                let extent = handle.and_then(|handle| handle.data_extent(index));
+                event = Event::Measured(extent.and_then(files::measured));
+                continue;
+            }
+            Effect::Note(note) => leave_note(plan, note, &failure),
+            effect => recovery_effects::save(plan, effect),
+        };
+        event = match written {
+            Ok(()) => Event::Done,
+            Err(error) => {
+                warn!("error" = %error, "failed to prepare the next start");
+                Event::Failed(Cause::Other)
+            }
         };
     }
 }
@@ -135,14 +158,19 @@ impl Start<'_> {
                     peer_client::programs(members, &expected, &plan.reach()).await,
                 ));
             }
-            Effect::BeginConversion if plan.config.cluster.autopilot.machine_dir.is_some() => {
-                return Err(Error::Bootstrap(LOSES_REGISTRY.into()).into());
+            Effect::ProbeToJoin(members, cluster) => {
+                let found = peer_client::programs_to_join(members, cluster, plan.reach()).await;
+                return Ok(Event::Probed(found));
             }
-            Effect::BeginConversion => {
-                let (event, conversion) = Conversion::begin(plan)?.question().await?;
-                self.conversion = conversion;
-                return Ok(event);
+            Effect::FindTimelines(urls) => {
+                return Ok(recovery_effects::find_timelines(plan, urls).await?);
             }
+            Effect::CheckQuorumLost => return Ok(recovery_effects::check_quorum_lost(plan).await),
+            Effect::LogForce(former_commit) => {
+                log_lines::forced(&self.running().handle, former_commit)
+            }
+            Effect::StartMonitor(force) => self.running().start_monitor(plan, force)?,
+            Effect::BeginConversion => return self.begin_conversion().await,
             Effect::Announce(status) => {
                 self.peer_port.announce(status, plan.security.peers.as_ref())?;
             }
@@ -160,32 +188,22 @@ impl Start<'_> {
             | Effect::Restore(_) => {
                 return Ok(autopilot_effects::carry_out(plan, &mut self.peer_port, effect).await?);
             }
-            Effect::Discover => {
-                self.discovered = discovery::discover(plan).await?;
-                return Ok(Event::Discovered(bootstrap::origin(&self.discovered).await?));
-            }
-            Effect::AskMembers => {
-                let urls = bootstrap::other_urls(&self.discovered);
-                return Ok(Event::Listed(peer_client::membership(&urls, &plan.reach()).await));
-            }
+            Effect::Discover => return self.discover().await,
+            Effect::AskMembers => return Ok(self.ask_members().await),
             Effect::Match(known) => return Ok(bootstrap::compare(&self.discovered, known).await),
             Effect::ReadHead => return Ok(journal::read_head(plan).await?),
             Effect::CreateCluster => return Ok(journal::create_cluster(plan).await?),
-            Effect::Run { peers, is_restarted, distrusts } => {
-                let take =
-                    move |files: &mut Files, plan: &Plan| files.begin(plan, &peers, is_restarted);
+            Effect::Run { peers, is_restarted, distrusts, forces } => {
+                let take = move |files: &mut Files, plan: &Plan| {
+                    files.begin(plan, &peers, is_restarted, forces)
+                };
                 let (storage, port) = (self.with_files(take).await?, self.peer_port.take().await?);
-                let running = Running::start(plan, storage, port, distrusts).await?;
-                return Ok(self.adopt(running));
+                return Ok(self.adopt(Running::start(plan, storage, port, distrusts).await?));
             }
             Effect::Leave => return Err(Failure::Stopped(StopReason::Removed)),
             Effect::KeepEtcdOut => adoption::write_placeholder(plan).await,
             Effect::CheckData => corruption::check(&self.running().handle).await?,
-            Effect::ServePeers => {
-                let running = self.running.as_mut().expect("the member runs");
-                running.serve_peers(plan, self.servers)?;
-                log_lines::serving_peers(&plan.config, running.handle.identity().node);
-            }
+            Effect::ServePeers => self.serve_peers()?,
             Effect::AwaitJoining => return self.running().await_joining().await,
             Effect::CompareBesideEtcd => self.running().compare_beside_etcd().await?,
             effect => {
@@ -193,6 +211,36 @@ impl Start<'_> {
             }
         }
         Ok(Event::Done)
+    }
+
+    async fn begin_conversion(&mut self) -> Result<Event, Failure> {
+        if self.plan.config.cluster.autopilot.machine_dir.is_some() {
+            return Err(Error::Bootstrap(LOSES_REGISTRY.into()).into());
+        }
+        let (event, conversion) = Conversion::begin(self.plan)?.question().await?;
+        self.conversion = conversion;
+        Ok(event)
+    }
+
+    async fn discover(&mut self) -> Result<Event, Failure> {
+        self.discovered = discovery::discover(self.plan).await?;
+        Ok(Event::Discovered(bootstrap::origin(&self.discovered).await?))
+    }
+
+    /// A founder does not wait for slow peers, because it can start without a list.
+    async fn ask_members(&mut self) -> Event {
+        let (urls, reach) = (bootstrap::other_urls(&self.discovered), self.plan.reach());
+        Event::Listed(match self.plan.config.initial_cluster_state {
+            ClusterState::Existing => peer_client::membership_to_join(&urls, reach).await,
+            ClusterState::New => peer_client::membership(&urls, &reach).await,
+        })
+    }
+
+    fn serve_peers(&mut self) -> Result<(), Failure> {
+        let running = self.running.as_mut().expect("the member runs");
+        running.serve_peers(self.plan, self.servers)?;
+        log_lines::serving_peers(&self.plan.config, running.handle.identity().node);
+        Ok(())
     }
 
     async fn with_files<T: Send + 'static>(

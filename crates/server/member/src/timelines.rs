@@ -1,78 +1,119 @@
-//! Looks for other timelines at the peer URLs. [`recovery::fencing`] has the rules.
+//! Carries out the effects of [`lifecycle::timeline_monitor`], and asks peers for their timelines.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use autopilot::{Pilot, conflicts, lineage};
-use config::Error;
-use datadir::shell_word;
-use futures_util::future::join_all;
-use host::{Handle, RemovalClaims, StopReason};
-use recovery::fencing::{SuccessorFound, TimelineRecord, TimelineReport, accepts_removal};
-use tokio::time::{sleep, timeout};
+use autopilot::Pilot;
+use config::{Config, Error};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use host::{Handle, RemovalClaims};
+use lifecycle::MemberView;
+use lifecycle::fencing::{RestoreSites, TimelineRecord, TimelineReport};
+use lifecycle::timeline_monitor::{Effect, Event, Observation, TimelineMonitor};
+use proto::ApplyRule;
+use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use crate::force;
 use crate::peer_client;
 use crate::plan::{Plan, blocking};
 
-/// How often a member with a leader looks for other timelines. Alerts are evaluated less often.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
-
-/// A member has lost its quorum after this many election timeouts without a leader. That allows
-/// for two split votes.
-const LEADERLESS_MAX: u32 = 6;
-
-/// Refuses the start of a member that is fenced, or that finds a successor now. This includes a
-/// start with `--force-new-cluster`, because that flag may be set for all members.
-pub(crate) async fn check_start(plan: &Arc<Plan>) -> Result<(), Error> {
-    // The start reports a directory that cannot be inspected.
-    let has_log = || plan.data.inspect(&plan.chosen.stores).is_ok_and(|contents| contents.has_log);
-    let mut record = plan.recovery_files().timeline()?;
-    if !has_log() {
-        return Ok(());
-    }
-    if plan.config.cluster.force_new && record.timeline.is_unknown() {
-        check_not_recovered(plan).await?;
-    }
-    if record.fence().is_none() {
-        let search = find_conflicts(plan, &record, record.voters.clone());
-        let (found, restored) = tokio::join!(search, lineage::find_restored(&plan.config, &record));
-        restored.iter().for_each(|(url, successor)| record.fence_by(url, *successor));
-        for (url, report) in found {
-            conflicts::log(&record.timeline, &url, &report);
-            record.fence_if_superseded(&url, &report);
-        }
-        if record.fence().is_some() {
-            store(plan, &record).await;
-        }
-    }
-    record.fence().map_or(Ok(()), |fence| Err(Error::DataDir(explain(plan, fence))))
+/// What the monitor's effects use.
+pub(crate) struct MonitorTask {
+    pub(crate) plan: Arc<Plan>,
+    pub(crate) handle: Handle,
+    pub(crate) pilot: Pilot,
+    pub(crate) claims: Arc<RemovalClaims>,
 }
 
-/// A restore replaces the data directory, which then no longer shows that the flag is left over.
-async fn check_not_recovered(plan: &Plan) -> Result<(), Error> {
-    let config = &plan.config;
-    let members = datadir::etcd::founders(&config.initial_cluster, &config.initial_cluster_token);
-    let others = members.into_iter().filter(|member| member.name != config.name);
-    let reports = dial(plan, others.flat_map(|member| member.peer_urls).collect()).await;
-    match reports.iter().find(|(_, it)| it.has_leader && !it.timeline.ancestors.is_empty()) {
-        Some((url, _)) => Err(force::refuse(
-            config,
-            plan.force_token.as_deref(),
-            format!(
-                "a restored or forced cluster works at {url}; omit --force-new-cluster, or stop \
-                 that cluster first"
-            ),
-        )),
-        None => Ok(()),
+impl MonitorTask {
+    /// Runs until it has stopped the member, or is dropped.
+    pub(crate) async fn run(self, mut monitor: TimelineMonitor) {
+        let (began, mut changes) = (Instant::now(), self.handle.watch_cluster());
+        let (mut observed, mut requests) = (began, FuturesUnordered::new());
+        let mut event = self.observe();
+        loop {
+            if matches!(event, Event::Observed(_)) {
+                observed = Instant::now();
+            }
+            let mut is_saved = true;
+            for effect in monitor.handle(began.elapsed(), event) {
+                match effect {
+                    Effect::Save(record) => {
+                        self.pilot.set_forks(record.forks.clone());
+                        let save = move |plan: &Plan| Ok::<_, Error>(save_record(plan, &record));
+                        is_saved = blocking(&self.plan, save).await.unwrap_or(false);
+                    }
+                    Effect::ShowConflicts(conflicts) => self.pilot.set_conflicts(conflicts),
+                    Effect::AcceptRemoval => return self.handle.accept_removal(),
+                    Effect::Stop(reason) => return self.handle.abort(reason),
+                    request => requests.push(self.send(request)),
+                }
+            }
+            event = if is_saved {
+                tokio::select! {
+                    Some(Some(result)) = requests.next() => result,
+                    peers = self.claims.next() => Event::RemovalClaimed(peers),
+                    report = self.pilot.next_announcement() => Event::Announced(report),
+                    Ok(()) = changes.changed() => self.observe(),
+                    () = sleep_until(observed + monitor.pause()) => self.observe(),
+                }
+            } else {
+                Event::SaveFailed
+            };
+        }
+    }
+
+    fn observe(&self) -> Event {
+        let leader = self.handle.leading().leadership.leader.filter(|_| self.pilot.is_led());
+        let (view, machine_urls) = (*view(&self.handle), self.pilot.machine_urls());
+        Event::Observed(Box::new(Observation { view, leader, machine_urls }))
+    }
+
+    fn send(&self, request: Effect) -> BoxFuture<'_, Option<Event>> {
+        async move {
+            Some(match request {
+                Effect::Ping(peer) => Event::Pinged(peer, self.pilot.responds(peer).await),
+                Effect::Dial(url) => {
+                    let report = peer_client::timeline_at(&url, &self.plan.reach()).await;
+                    Event::Dialed(url, report)
+                }
+                Effect::CheckQuorum => Event::QuorumChecked(self.pilot.has_quorum().await),
+                Effect::Announce(url) => {
+                    let report = self.pilot.timeline_report();
+                    peer_client::announce(&url, &report, &self.plan.reach()).await;
+                    return None;
+                }
+                effect => unreachable!("{effect:?} is no request"),
+            })
+        }
+        .boxed()
+    }
+}
+
+/// What the member knows, except whether it has joined.
+pub(crate) fn view(handle: &Handle) -> Box<MemberView> {
+    let mut view = handle.peek(|state| MemberView::of(handle.identity(), state));
+    view.has_leader = handle.leading().leadership.leader.is_some();
+    let members = view.members.current.keys().copied();
+    view.unconnected = members.filter(|id| handle.connected(*id).is_none()).collect();
+    view.outdated_etcd = handle.etcd_without(ApplyRule::PermissionsInTransactions);
+    view.journal_fault = handle.journal_fault().map(|fault| fault.kind);
+    Box::new(view)
+}
+
+pub(crate) fn restore_sites(config: &Config) -> RestoreSites {
+    match config.cluster.autopilot.machine_dir {
+        Some(_) => RestoreSites::AllMembers,
+        None => RestoreSites::Voters,
     }
 }
 
 /// Refuses a repair at once if no voter could send a copy, because all are on other timelines.
 pub(crate) async fn check_repair(plan: &Plan, record: &TimelineRecord) -> Result<(), Error> {
-    let conflicts = find_conflicts(plan, record, record.voters.clone()).await;
+    let mut conflicts = dial(plan, record.voters.clone()).await;
+    conflicts.retain(|(url, report)| record.conflicts_with(url, report));
     if conflicts.is_empty() || conflicts.len() < record.voters.len() {
         return Ok(());
     }
@@ -84,89 +125,8 @@ pub(crate) async fn check_repair(plan: &Plan, record: &TimelineRecord) -> Result
     )))
 }
 
-/// Keeps the record current and reports conflicts, until the member is fenced.
-pub(crate) async fn monitor(
-    plan: Arc<Plan>,
-    handle: Handle,
-    pilot: Pilot,
-    mut stored: TimelineRecord,
-) {
-    let (mut changes, election) = (handle.watch_cluster(), plan.config.election_timeout);
-    let (mut record, mut leaderless_since) = (stored.clone(), None);
-    loop {
-        // Until it has a leader, the member may still be applying the entry with its timeline.
-        if pilot.is_led() || handle.peek(|state| !state.timeline().is_unknown()) {
-            conflicts::update_record(&handle, &plan.config, &mut record);
-        }
-        if record != stored && store(&plan, &record).await {
-            stored.clone_from(&record);
-        }
-        let search = async {
-            sleep(if pilot.is_led() { CHECK_EVERY } else { election }).await;
-            find_conflicts(&plan, &record, pilot.unconfirmed_urls(&record).await).await
-        };
-        let found = tokio::select! {
-            found = search => found,
-            Ok(()) = changes.changed() => continue,
-        };
-        leaderless_since = leaderless_since.or(Some(Instant::now())).filter(|_| !pilot.is_led());
-        if leaderless_since.is_some_and(|since| since.elapsed() >= LEADERLESS_MAX * election) {
-            found.iter().for_each(|(url, report)| record.fence_if_superseded(url, report));
-        }
-        pilot.set_conflicts(found);
-        if let Some(fence) = record.fence() {
-            store(&plan, &record).await;
-            return handle.abort(StopReason::Unfit(explain(&plan, fence)));
-        }
-    }
-}
-
-/// Stops the member when a peer on its own timeline says that it was removed.
-pub(crate) async fn verify_removals(
-    plan: Arc<Plan>,
-    handle: Handle,
-    pilot: Pilot,
-    claims: Arc<RemovalClaims>,
-) {
-    let election = plan.config.election_timeout;
-    loop {
-        let peers = claims.next().await;
-        let (own, members) = handle.peek(|it| (Arc::clone(it.timeline()), Arc::clone(&it.members)));
-        let peers = peers.iter().filter_map(|id| members.current.get(id));
-        let urls = Vec::from_iter(peers.flat_map(|peer| peer.peer_urls.clone()));
-        let mut reports = dial(&plan, urls).await;
-        reports.retain(|(_, report)| !report.timeline.is_unknown());
-        let is_removed = if reports.is_empty() {
-            // The peer may have exited. After a wrong guess, a member without a quorum can simply
-            // start again. With the autopilot it could not, so that asks all machines instead.
-            let has_quorum = async {
-                while !pilot.has_quorum().await {
-                    sleep(election).await;
-                }
-            };
-            !plan.config.cluster.autopilot.is_on
-                && timeout(LEADERLESS_MAX * election, has_quorum).await.is_err()
-        } else {
-            reports.iter().any(|(_, report)| accepts_removal(&own, &report.timeline))
-        };
-        if is_removed {
-            return handle.accept_removal();
-        }
-        sleep(election).await;
-    }
-}
-
-async fn find_conflicts(
-    plan: &Plan,
-    record: &TimelineRecord,
-    urls: Vec<String>,
-) -> Vec<(String, TimelineReport)> {
-    let mut reports = dial(plan, urls).await;
-    reports.retain(|(url, report)| record.conflicts_with(url, report));
-    reports
-}
-
-async fn dial(plan: &Plan, urls: Vec<String>) -> Vec<(String, TimelineReport)> {
+/// The reports at these peer URLs, each with its URL.
+pub(crate) async fn dial(plan: &Plan, urls: Vec<String>) -> Vec<(String, TimelineReport)> {
     let reach = &plan.reach();
     let ask = |url: String| async move {
         peer_client::timeline_at(&url, reach).await.map(|it| (url, it))
@@ -174,24 +134,11 @@ async fn dial(plan: &Plan, urls: Vec<String>) -> Vec<(String, TimelineReport)> {
     join_all(BTreeSet::from_iter(urls).into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-/// Returns whether the record is stored. A full disk must not stop the member.
-async fn store(plan: &Arc<Plan>, record: &TimelineRecord) -> bool {
+/// Stores the record, and returns whether that has succeeded. A full disk must not stop the member.
+pub(crate) fn save_record(plan: &Plan, record: &TimelineRecord) -> bool {
     if !plan.chosen.stores.log.is_durable() {
         return true;
     }
-    let record = record.clone();
-    let write = move |plan: &Plan| Ok::<_, Error>(plan.recovery_files().set_timeline(&record)?);
-    let written = blocking(plan, write).await;
+    let written = plan.recovery_files().set_timeline(record);
     written.inspect_err(|error| warn!("error" = %error, "failed to record the timeline")).is_ok()
-}
-
-fn explain(plan: &Plan, fence: &SuccessorFound) -> String {
-    let flag = format!("--data-dir {}", shell_word(&plan.config.data_dir));
-    let log = plan.config.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_word(path)));
-    let log = String::from_iter(log);
-    format!(
-        "{fence}; to join that timeline, save this member's data with `etcdutl snapshot save \
-         {flag}{log} FILE`, move the data away, and add the member again; to keep this timeline, \
-         stop the other one, and run `etcdutl unfence {flag}`"
-    )
 }

@@ -68,7 +68,9 @@ impl Drop for ContentDir {
     }
 }
 
-fn bytes_below(path: &Path) -> u64 {
+/// The disk space that the files below a directory take. Files may be removed meanwhile.
+#[must_use]
+pub fn bytes_below(path: &Path) -> u64 {
     /// The unit in which file systems report used space, independent of their block size.
     const UNIT_BYTES: u64 = 512;
     let entries = fs::read_dir(path).into_iter().flatten().flatten();

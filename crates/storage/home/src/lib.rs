@@ -48,6 +48,7 @@ mod high_water;
 mod home;
 mod lock;
 mod priority;
+mod progress;
 mod space;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -55,7 +56,9 @@ mod tidier;
 mod watermark;
 
 pub use books::BatchCounter;
-pub use directories::{ContentDir, sync_ancestors, sync_below, sync_directory, sync_names};
+pub use directories::{
+    ContentDir, bytes_below, sync_ancestors, sync_below, sync_directory, sync_names,
+};
 pub use engine::{Content, Engine};
 pub use fault::{Fault, catch_damage, is_damage};
 pub use freeing::{LastName, free_gradually, pace_freeing};
@@ -63,5 +66,6 @@ pub use high_water::HighWaterMark;
 pub use home::{Home, HomeKind};
 pub use lock::{Access, Lockable};
 pub use priority::lower_priority;
-pub use space::SpaceLimits;
+pub use progress::EngineProgress;
+pub use space::{SpaceDemand, SpaceLimits};
 pub use watermark::Watermark;

@@ -1,5 +1,5 @@
-//! Disasters and recoveries in any order: the decisions of the `recovery` crate over a model of
-//! members, disks, clocks and a backup target.
+//! Disasters and recoveries in any order: the state machines of `lifecycle` and the decisions of
+//! `recovery` over a model of members, disks, clocks and a backup target.
 //!
 //! A log is a list of unique writes. Members that exchange messages copy the longest log if they
 //! are a quorum. The checks use the model's own history numbers, and never a timeline. What a
@@ -7,20 +7,25 @@
 //!
 //! | check | where |
 //! |---|---|
-//! | No member discards acknowledged writes by itself. | `replicate`, `hear_of_removal`, `start` |
-//! | Serving timelines that reach each other are reported. | `look_around` |
-//! | A healthy quorum is never stopped. | `hear_of_removal`, `look_around` |
+//! | No member discards acknowledged writes by itself. | `replicate`, `hear_of_removal`, `starts` |
+//! | Serving timelines that reach each other are reported. | `monitors` |
+//! | A force ends the old cluster, and a restore never a working one. | `monitors`, `starts` |
+//! | A repeated force flag acts if, and only if, no other voter responds. | `monitors` |
 //! | Each backup restores a state that existed, and is kept for long enough. | `target` |
 
 mod events;
+mod monitors;
+mod starts;
 mod target;
 
 use std::collections::BTreeSet;
 
+use lifecycle::Lifecycle;
 use lifecycle::discovery::{ClusterReport, DiscoveryRound, Presence};
+use lifecycle::fencing::{TimelineRecord, accepts_removal};
+use lifecycle::force::ForceRecord;
+use lifecycle::timeline_monitor::TimelineMonitor;
 use raftlog::Identity;
-use recovery::fencing::{TimelineRecord, TimelineReport, accepts_removal};
-use recovery::force::{ForceDecision, ForceRequest};
 use recovery::retention::{BackupClock, VersionTimer};
 use recovery::succession::Provenance;
 use recovery::{ForkCause, Timeline, TimelineGate, TimelineId};
@@ -49,6 +54,10 @@ struct DisasterRun<'a> {
     last_hold: Option<u64>,
     /// The true time, in steps.
     now: u64,
+    /// With the autopilot, the force flag acts once.
+    has_autopilot: bool,
+    /// The histories that have seen a restore of themselves while they had a quorum.
+    survivors: BTreeSet<u64>,
 }
 
 /// A machine. Its position is its peer URL and its member's ID.
@@ -76,15 +85,29 @@ struct DiskImage {
     voters: BTreeSet<usize>,
     removed: BTreeSet<usize>,
     record: TimelineRecord,
-    force_token: Option<String>,
-    /// Whether a successor has stopped the member, and no operator has objected.
+    force: ForceRecord,
+    /// The histories that this one comes from, each with the way in which it was left.
+    forks: Vec<(u64, ForkCause)>,
+    /// Each history and restore of it that have met on this disk, while the former had a quorum.
+    survived: BTreeSet<(u64, u64)>,
+    /// The history that has last fenced the member, and those that an operator has rejected.
+    fenced_by: u64,
+    rejected: BTreeSet<u64>,
+    /// Whether a force has stopped the member, and no operator has objected.
     must_stay_out: bool,
 }
 
-#[derive(Default)]
 struct MemberProcess {
     run: u64,
     backup_timer: VersionTimer,
+    /// The step of its start.
+    began: u64,
+    /// Whether it has a repeated force flag and other voters, of which none has responded yet.
+    must_force_if_alone: bool,
+    /// The peer URLs at which it reports a conflict.
+    conflicts: Vec<String>,
+    lifecycle: Lifecycle,
+    monitor: TimelineMonitor,
 }
 
 #[derive(Clone, Default)]
@@ -98,6 +121,7 @@ struct Backup {
     wall_time: i64,
     true_time: u64,
     history: u64,
+    forks: Vec<(u64, ForkCause)>,
 }
 
 /// Runs one sequence of disasters.
@@ -108,8 +132,10 @@ pub(crate) fn run(
 ) -> Result<(), Violation> {
     let disaster_permille = *random.pick(&[30, 100, 250]);
     let hosts = (0..MACHINES).map(|_| Host::default()).collect();
+    let has_autopilot = random.permille(300);
+    let (backups, last_hold, now, survivors) = Default::default();
     let mut run =
-        DisasterRun { random, tally, hosts, backups: Vec::new(), last_hold: None, now: 0 };
+        DisasterRun { random, tally, hosts, backups, last_hold, now, has_autopilot, survivors };
     run.install(
         0..PRODUCTION,
         DiskImage { voters: (0..PRODUCTION).collect(), ..DiskImage::default() },
@@ -130,46 +156,6 @@ pub(crate) fn run(
 }
 
 impl DisasterRun<'_> {
-    fn start(&mut self, at: usize) -> Result<(), Violation> {
-        if let Some(disk) = &mut self.hosts[at].disk {
-            disk.record = disk.record.clone().reloaded();
-            self.look_around(at)?;
-            if self.disk(at).record.fence().is_some() {
-                return Ok(());
-            }
-            ensure!(!self.disk(at).must_stay_out, "machine {at} starts despite its successor");
-        }
-        let host = &self.hosts[at];
-        let stored_token = host.disk.as_ref().and_then(|disk| disk.force_token.as_deref());
-        let request = ForceRequest { has_data: host.disk.is_some(), stored_token, given_token: "" };
-        if host.has_force_flag && request.decide() == ForceDecision::Force {
-            ensure!(host.disk.is_some(), "empty machine {at} is forced, and serves an empty store");
-            ensure!(host.is_force_wanted, "machine {at} removes its peers without being asked to");
-            self.force(at);
-        } else if host.disk.is_none() {
-            self.join(at);
-        }
-        if self.hosts[at].disk.is_none() {
-            return Ok(());
-        }
-        let (run, host) = (self.random.next(), &mut self.hosts[at]);
-        host.process = Some(MemberProcess { run, ..MemberProcess::default() });
-        host.is_force_wanted = false;
-        self.disk_mut(at).force_token = self.hosts[at].has_force_flag.then(|| run.to_string());
-        Ok(())
-    }
-
-    fn force(&mut self, at: usize) {
-        self.tally.note("disaster: forced");
-        let (history, disk) = (self.random.next(), self.disk_mut(at));
-        let timeline = disk.timeline.fork(disk.revision(), ForkCause::Forced);
-        (disk.history, disk.timeline) = (history, timeline.or_id(TimelineId(history)));
-        disk.removed.extend(std::mem::replace(&mut disk.voters, [at].into()));
-        disk.removed.remove(&at);
-        disk.was_led = true;
-        disk.update_record(at);
-    }
-
     /// An empty production machine is added to a cluster that works.
     fn join(&mut self, at: usize) {
         let mut contacts = (0..PRODUCTION).filter(|it| at < PRODUCTION && self.reaches(at, *it));
@@ -182,10 +168,7 @@ impl DisasterRun<'_> {
             self.disk_mut(*member).voters.insert(at);
             self.disk_mut(*member).removed.remove(&at);
         }
-        let mut disk =
-            DiskImage { record: TimelineRecord::default(), ..self.disk(group[0]).clone() };
-        disk.update_record(at);
-        self.hosts[at].disk = Some(disk);
+        self.hosts[at].disk = Some(DiskImage::default().with_data_of(self.disk(group[0])));
     }
 
     fn serve(&mut self, at: usize) -> Result<(), Violation> {
@@ -193,9 +176,9 @@ impl DisasterRun<'_> {
             self.replicate(&group)?;
             self.save_backup(at)?;
         }
-        self.disk_mut(at).update_record(at);
         self.hear_of_removal(at)?;
-        self.look_around(at)
+        self.monitor(at)?;
+        self.check_conflicts(at)
     }
 
     /// The first member leads, and acknowledges a write.
@@ -215,12 +198,10 @@ impl DisasterRun<'_> {
                     "machine {at} discards acknowledged writes for another history"
                 );
                 // A member that finds its committed entries contradicted stops.
-                self.hosts[at].process =
-                    Some(MemberProcess { run: write, ..MemberProcess::default() });
+                let process = self.process_mut(at);
+                (process.run, process.backup_timer) = (write, VersionTimer::default());
             }
-            let DiskImage { record, force_token, .. } = own;
-            *self.disk_mut(at) = DiskImage { record, force_token, ..leader.clone() };
-            self.disk_mut(at).update_record(at);
+            *self.disk_mut(at) = own.with_data_of(&leader);
         }
         Ok(())
     }
@@ -255,45 +236,6 @@ impl DisasterRun<'_> {
         Ok(())
     }
 
-    /// Dials the peer URLs in the member's record.
-    fn look_around(&mut self, at: usize) -> Result<(), Violation> {
-        let has_quorum = self.quorum_of(at).is_some();
-        for peer in 0..MACHINES {
-            let (own, url) = (self.disk(at), peer.to_string());
-            if peer == at || !self.reaches(at, peer) {
-                continue;
-            }
-            let (other, has_leader) = (self.disk(peer), self.quorum_of(peer).is_some());
-            let (timeline, revision) = (other.timeline.clone(), other.revision());
-            let report = TimelineReport {
-                cluster: CLUSTER,
-                timeline,
-                revision,
-                has_leader,
-                peer_urls: vec![url.clone()],
-            };
-            let is_dialed =
-                own.record.voters.contains(&url) || own.record.former_peers.contains(&url);
-            let is_reported = is_dialed && own.record.conflicts_with(&url, &report);
-            let is_split = own.was_led && other.was_led && own.history != other.history;
-            if is_split && has_quorum && has_leader && own.voters.contains(&peer) {
-                ensure!(is_reported, "machine {at} does not report the other history at {peer}");
-                self.tally.note("disaster: split reported");
-            }
-            let disk = self.disk_mut(at);
-            if !has_quorum && disk.record.fence().is_none() {
-                disk.record.fence_if_superseded(&url, &report);
-                if disk.record.fence().is_some() {
-                    ensure!(is_split && peer < PRODUCTION, "machine {peer} wrongly fences {at}");
-                    disk.must_stay_out = true;
-                    self.hosts[at].process = None;
-                    self.tally.note("disaster: fenced");
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// The members that form a quorum with this one. The longest log comes first.
     fn quorum_of(&self, at: usize) -> Option<Vec<usize>> {
         self.hosts[at].process.as_ref()?;
@@ -322,6 +264,10 @@ impl DisasterRun<'_> {
         to.process.is_some() && from.is_partitioned == to.is_partitioned
     }
 
+    fn process_mut(&mut self, at: usize) -> &mut MemberProcess {
+        self.hosts[at].process.as_mut().expect("the member runs")
+    }
+
     fn disk(&self, at: usize) -> &DiskImage {
         self.hosts[at].disk.as_ref().expect("the machine has data")
     }
@@ -336,8 +282,9 @@ impl DiskImage {
         1 + self.log.len() as i64
     }
 
-    fn update_record(&mut self, own: usize) {
-        let others = self.voters.iter().filter(|voter| **voter != own);
-        self.record.update(CLUSTER, &self.timeline, others.map(usize::to_string).collect());
+    /// This disk with the replicated state of another one.
+    fn with_data_of(self, other: &Self) -> Self {
+        let Self { history, timeline, log, was_led, voters, removed, forks, .. } = other.clone();
+        Self { history, timeline, log, was_led, voters, removed, forks, ..self }
     }
 }

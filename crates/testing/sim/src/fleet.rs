@@ -244,6 +244,8 @@ impl Fleet<'_> {
             identity,
             members: Arc::default(),
             applied,
+            last: applied,
+            timeline: Arc::default(),
             is_open: false,
             is_undecided: false,
             has_users: false,
@@ -283,7 +285,7 @@ impl Fleet<'_> {
             }
             Effect::Enlist(_) => return Ok(self.enlist(at)),
             Effect::ListBackups => return Ok(Event::BackupsListed(self.has_backups)),
-            Effect::Probe(..) => return Ok(Event::Probed(Vec::new())),
+            Effect::Probe(..) | Effect::ProbeToJoin(..) => return Ok(Event::Probed(Vec::new())),
             Effect::Repair => return Ok(self.repair(at)),
             Effect::Draw(founders) => {
                 ensure!(!self.has_backups, "machine {at} founds an empty cluster despite backups");

@@ -43,7 +43,8 @@
 //! With [`Options::autopilot`], the leader chooses the voters (`world/reconciler.rs`). An operator
 //! only provides machines and states wishes (`nemesis/autopilot.rs`). The members of a world have
 //! fixed IDs, so each such run also plays the autopilot's starts in a simpler model (`fleet.rs`).
-//! Each run also plays restores, forced clusters and backups in such a model (`disasters.rs`).
+//! Each run also plays restores, forced clusters and backups in such a model (`disasters.rs`),
+//! with the same machines of `lifecycle` as a member.
 //!
 //! # Invariants
 //!

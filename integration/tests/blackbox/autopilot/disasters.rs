@@ -12,7 +12,7 @@ use super::{RECIPIENT, identity_files, piloted, put_and_wait_for_backup, wait_fo
 use crate::migration::put;
 use crate::remedies::check_has;
 use crate::stale_logs::copy;
-use crate::timelines::{CONFLICT, FENCED, FORCE, force};
+use crate::timelines::{FENCED, FORCE, force};
 
 /// Three voters from `etcdd init`.
 fn three_machines(flags: &[&str]) -> [Machine; 3] {
@@ -34,7 +34,7 @@ fn restorer(flags: &[&str]) -> Cluster {
 }
 
 #[test]
-fn a_majority_keeps_its_data_and_keys_when_a_partitioned_machine_is_forced() {
+fn a_majority_stops_with_its_data_and_keys_when_a_partitioned_machine_is_forced() {
     let [mut a, b, c] = three_machines(&[]);
     a.process = None;
     super::wait_for_line(&b.etcdctl(), &["put", "original", "precious"], &["OK"]);
@@ -42,10 +42,8 @@ fn a_majority_keeps_its_data_and_keys_when_a_partitioned_machine_is_forced() {
     signal(Signal::STOP);
     a.spawn(&["join", "--", FORCE]).wait_for(READY_LINE);
     signal(Signal::CONT);
-    a.wait_for(CONFLICT);
     for machine in [&b, &c] {
-        machine.wait_for(CONFLICT);
-        super::wait_for_line(&machine.etcdctl(), &["get", "original"], &["precious"]);
+        machine.wait_for("has 1 write that the successor lacks");
         assert!(machine.file("ca.key").exists() && !machine.file("data/member.replaced").exists());
     }
 }

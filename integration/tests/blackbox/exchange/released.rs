@@ -10,6 +10,9 @@
 //! - `format-3-member`: one member with a quota, a user's limits, and keys of the v2 API.
 //! - `format-3-open`: an open cluster. `m0` ran etcd 3.6, and `m1` was converted beside it.
 //! - `format-3-journal`: a dump of PostgreSQL, with a checkpoint and later entries.
+//!
+//! Release 0.1.4 wrote `format-3-timelines`, at level 12. `m0` was forced and then killed, with
+//! writes in its redo file and the flag still set. It has fenced `m1`.
 
 use std::fs::{self, File};
 use std::time::SystemTime;
@@ -57,6 +60,26 @@ fn quotas_limits_and_keys_of_the_v2_api_open_whole() {
         let page = cluster.members[0].client().page(&format!("v2/keys/{path}"));
         assert!(matches!(&page, Ok((200, node)) if node.contains(text)), "{path}: {page:?}");
     }
+}
+
+#[test]
+fn the_redo_file_the_force_token_and_the_fence_of_release_0_1_4_are_kept() {
+    let mut cluster = unpacked("format-3-timelines", 2, &[]);
+    // Without the log, the writes up to revision 59 are only in the redo file.
+    let (folder, forced) = (cluster.path().to_owned(), &mut cluster.members[0]);
+    let (no_log, file) = (flag("wal-dir", &folder.join("none")), folder.join("salvaged.db"));
+    let data_dir = flag("data-dir", &forced.data_dir);
+    Programs::ours().run(&["snapshot", "salvage", &data_dir, &no_log, file.to_str().unwrap()]);
+    let status = Programs::ours().run(&["snapshot", "status", file.to_str().unwrap()]);
+    assert_eq!(status.split(", ").nth(1), Some("59"), "{status}");
+
+    forced.add_flag("--force-new-cluster".into());
+    forced.start();
+    forced.wait_for_log(&["--force-new-cluster-again=tc8de9372"]);
+    forced.kill();
+    cluster.members[1].fail_to_start(&["this member is fenced"]);
+    cluster.members[0].start();
+    check_hash(&cluster.own_etcdctl().to(&cluster.endpoints()[..1]), 65, 3_993_991_816);
 }
 
 #[test]

@@ -1,16 +1,16 @@
 //! How the members of a cluster are reached.
 
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use std::{fmt, future};
 
 use client::{Client, Error};
 use futures_util::future::{BoxFuture, try_join};
 use hyper::{StatusCode, header};
 use jiff::fmt::rfc2822::DateTimeParser;
 use proto::etcdserverpb::StatusResponse;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use urls::Target;
 
 use super::metrics::Metrics;
@@ -158,7 +158,22 @@ impl Access {
                 },
             }
         };
-        let ((status, took), page) = try_join(status, page).await?;
+        let mut wait = None;
+        let asking = async {
+            if let Some(endpoint) = &contact.endpoint {
+                sleep(self.status_timeout / 2).await;
+                wait = self.wait_at(endpoint).await;
+            }
+            future::pending().await
+        };
+        let sampled = tokio::select! {
+            sampled = try_join(status, page) => sampled,
+            never = asking => never,
+        };
+        let ((status, took), page) = sampled.map_err(|miss| match (miss, wait) {
+            (Miss::Down(_), Some(wait)) => Miss::Down(format!("it runs, but is {wait}")),
+            (miss, _) => miss,
+        })?;
         // The page has a connection of its own, which a load balancer can give to another member.
         let id = status.header.unwrap_or_default().member_id;
         let page = page.and_then(|(metrics, clock_ms)| match metrics.may_be_of(id) {
@@ -168,6 +183,17 @@ impl Access {
         let clock_ms = page.as_ref().ok().and_then(|(_, clock_ms)| clock_ms.clone());
         let metrics = page.map(|(metrics, _)| metrics);
         Ok(Sample { contact, status, took, metrics, clock_ms })
+    }
+
+    /// What the member at an endpoint waits for, if it is starting. It responds to nothing else.
+    pub(super) async fn wait_at(&self, endpoint: &str) -> Option<String> {
+        let (_, text) =
+            page::get(endpoint, "/health", self.tls.as_ref(), self.timeout).await.ok()?;
+        let health: serde_json::Value = serde_json::from_str(&text).ok()?;
+        health["reason"]
+            .as_str()
+            .filter(|reason| reason.starts_with("waiting for "))
+            .map(String::from)
     }
 
     async fn read_own_metrics(&self) -> Result<Metrics, String> {

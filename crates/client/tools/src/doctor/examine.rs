@@ -119,7 +119,8 @@ fn rest_of(whole: Duration, waited: Duration) -> Duration {
 async fn without_members(access: &Access, error: &Error) -> Option<Report> {
     let client = access.client();
     let asking: Vec<_> = client.endpoints().iter().map(|one| access.metrics(one)).collect();
-    let pages = join_all(asking).await;
+    let waiting: Vec<_> = client.endpoints().iter().map(|one| access.wait_at(one)).collect();
+    let (pages, waits) = join(join_all(asking), join_all(waiting)).await;
     let mut stuck = Vec::new();
     for (endpoint, page) in client.endpoints().iter().zip(pages) {
         let Ok((metrics, _)) = page else { continue };
@@ -130,7 +131,15 @@ async fn without_members(access: &Access, error: &Error) -> Option<Report> {
             None => {}
         }
     }
-    (!stuck.is_empty()).then(|| rules::without_members(&stuck, &in_words(error)))
+    if !stuck.is_empty() {
+        return Some(rules::without_members(&stuck, &in_words(error)));
+    }
+    let waits = client.endpoints().iter().zip(waits);
+    let waits =
+        Vec::from_iter(waits.filter_map(|(endpoint, wait)| Some((endpoint.clone(), wait?))));
+    // A member with a journal, or one that is still busy, says nothing about a quorum.
+    let lacks_quorum = waits.iter().any(|(_, wait)| wait.contains("its raft log ends at"));
+    lacks_quorum.then(|| rules::while_starting(&waits, &in_words(error)))
 }
 
 /// The voter or replica that is up and most likely to answer reads.

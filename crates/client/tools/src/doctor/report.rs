@@ -162,6 +162,8 @@ checks! {
     SplitBrain "split-brain",
     /// A file of the newest backup chain was missing or damaged.
     BackupBroken "backup-broken",
+    /// A member runs with `--force-new-cluster`.
+    ForceFlagSet "force-flag-set",
 }
 
 impl Report {

@@ -27,8 +27,7 @@ pub(super) fn report(evidence: Evidence, options: &DoctorOptions) -> Report {
     refusals::check(&evidence, &mut report);
     safety::check(&evidence, options, &mut report);
     report.findings.sort_by_key(|finding| (finding.severity, finding.id));
-    // It comes first, because the advice of other findings assumes a single history.
-    report.findings.splice(..0, timelines::split_brain(&evidence));
+    timelines::check(&evidence, &mut report);
     report.survey = Some(evidence.now);
     report
 }
@@ -45,6 +44,16 @@ pub(super) fn without_members(pages: &[(String, Metrics)], why: &str) -> Report 
     } else if report.findings.is_empty() {
         report.findings.push(journal::no_leader(endpoints()).because(evidence));
     }
+    report.skip("all else", format!("the members cannot be listed: {why}"));
+    report
+}
+
+/// The report if no member serves yet. Each of these endpoints says what it waits for.
+pub(super) fn while_starting(waits: &[(String, String)], why: &str) -> Report {
+    let mut report = Report::default();
+    let evidence = waits.iter().map(|(endpoint, wait)| format!("{endpoint} is {wait}"));
+    let endpoints = waits.iter().map(|(endpoint, _)| endpoint);
+    report.findings.push(members::quorum_lost(endpoints).because(evidence));
     report.skip("all else", format!("the members cannot be listed: {why}"));
     report
 }

@@ -86,7 +86,7 @@ impl Driver {
         let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
         script.lock().timing = words.contains(&"timed").then_some(timing);
         let config = Config { id: SELF, first_read: ReadTicket(1), trim };
-        let node = Node::new(config, Start { applied, log }, Box::new(scripted)).leaving_free(100);
+        let node = Node::new(config, Start { applied, log }, Box::new(scripted));
         let node = if words.contains(&"without-binding") { node.without_binding() } else { node };
         Self { now: Time::ZERO, node, script, trims: Vec::new(), installs: Vec::new() }
     }
@@ -174,7 +174,10 @@ impl Driver {
                 Event::Receive { from, frame: Bytes::copy_from_slice(text.as_bytes()) }
             }
             "persisted" => Event::Persisted { ticket: WriteTicket(position(args)?) },
-            "free-space" => Event::FreeSpace { bytes: position(args)? },
+            "free-space" => {
+                let bytes: u64 = position(args)?;
+                Event::FreeSpace { bytes, spare_bytes: bytes.saturating_sub(100) }
+            }
             "intake" => Event::Intake(intake(args.next_pos().ok_or("the intake is missing")?)?),
             "hasten" => Event::HastenElection { by: Duration::from_millis(position(args)?) },
             "unreachable" => Event::Unreachable { peer: NodeId(position(args)?) },

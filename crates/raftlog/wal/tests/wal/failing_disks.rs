@@ -203,3 +203,20 @@ fn a_missing_segment_is_a_fault() {
     }
     world.open().expect("opens with all segments");
 }
+
+#[test]
+fn votes_are_stored_on_a_full_disk_wherever_the_segment_ends() {
+    for count in 1..80 {
+        let world = World::new(1, 65_536);
+        let mut log = world.create().expect("creates").log;
+        fill(&mut *log, count, 1_990);
+        // A restart gives up the next segment, and then another program takes all space.
+        drop(log);
+        let used = world.segments().iter().map(|path| world.bytes(path).len() as u64).sum();
+        world.disk.set_capacity(used);
+        let mut log = world.open().expect("opens").log;
+        (2..12).for_each(|term| {
+            store(&mut *log, &[entry(term, count + term - 1, 0)], Some(hard_state(term, count)))
+        });
+    }
+}

@@ -4,6 +4,7 @@
 mod crash_points;
 mod failing_disks;
 mod fixtures;
+mod leftovers;
 mod lengths;
 mod suite;
 mod torn;

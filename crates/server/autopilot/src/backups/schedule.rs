@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use backup::{BackupKind, Manifest, Retention, SaveOptions, ScheduledSave, Store};
 use client::Client;
 use config::BackupConfig;
-use home::SpaceLimits;
+use home::{SpaceDemand, SpaceLimits};
 use host::Incident;
 use jiff::Timestamp;
 use metrics::Page;
@@ -307,7 +307,9 @@ impl Schedule {
             device(self.config.target.as_ref()).is_some_and(|it| Some(it) != device(scratch));
         // A snapshot is not compressed, and its pages are not full.
         let copy = pilot.handle.peek(|state| state.size()) * 2;
-        let needed = SpaceLimits::of(total).ample + copy * if is_elsewhere { 1 } else { 2 };
+        let demand = SpaceDemand::of_data(pilot.handle.engine_stats().disk_bytes);
+        let needed =
+            SpaceLimits::new(total, demand).ample + copy * if is_elsewhere { 1 } else { 2 };
         let why = || {
             let place = scratch.display();
             format!(

@@ -118,7 +118,7 @@ pub(super) const RECOVERY: &[Flag] = &[
         "force-new-cluster-again",
         SettingType::Text,
         "",
-        "token from the log that lets a leftover --force-new-cluster act once more",
+        "token from the log that lets a repeated --force-new-cluster act at once",
     ),
 ];
 

@@ -23,17 +23,18 @@ use std::path::{Path, PathBuf};
 use super::exchange::{former_files, move_entries, names};
 use super::{DB, WAL, snap_folder, wal_folder};
 use crate::directory::{
-    COMMITTED, FORCE_IDS, FORCE_TOKEN, LEAVING, TIMELINE, TIMES, log_folder, refused, sync,
-    write_placeholder,
+    COMMITTED, FORCE_IDS, FORCE_TOKEN, LEAVING, STOPPED, TIMELINE, TIMES, log_folder, refused,
+    sync, write_placeholder,
 };
 use crate::target::{create, remove};
 use crate::{Error, PartNames};
 
 /// What etcdd may have in `member`, besides the folders of its parts.
-const OWN_ENTRIES: [&str; 9] = [
+const OWN_ENTRIES: [&str; 10] = [
     home::HighWaterMark::FILE,
     FORCE_IDS,
     FORCE_TOKEN,
+    STOPPED,
     TIMELINE,
     TIMES,
     "lsm",

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use home::EngineProgress;
 use raftlog::{Fault, Identity, Opened};
 use units::{Entry, Index};
 
@@ -40,6 +41,21 @@ pub trait LogPart: Send + Sync {
     ///
     /// When the log cannot be read or is damaged, or when another process uses it.
     fn open(&self, site: &LogSite<'_>) -> Result<Opened, Fault>;
+
+    /// Like [`open`](Self::open), for the log of this engine. A log of several files can use it to
+    /// tell its own from those that a copy has left.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`open`](Self::open).
+    #[doc(hidden)]
+    fn open_for_engine(
+        &self,
+        site: &LogSite<'_>,
+        _engine: EngineProgress,
+    ) -> Result<Opened, Fault> {
+        self.open(site)
+    }
 
     /// Reads a log that [`open`](Self::open) finds damaged: the consecutive entries from index
     /// `first` on, as far as they are valid. By default, there are none.
@@ -120,6 +136,14 @@ mod wal {
 
         fn open(&self, site: &LogSite<'_>) -> Result<Opened, Fault> {
             Wal::open(files(site), site.directory, SEGMENT_BYTES)
+        }
+
+        fn open_for_engine(
+            &self,
+            site: &LogSite<'_>,
+            engine: home::EngineProgress,
+        ) -> Result<Opened, Fault> {
+            Wal::open_for_engine(files(site), site.directory, SEGMENT_BYTES, engine)
         }
 
         fn salvage(&self, site: &LogSite<'_>, first: Index) -> Result<Vec<Entry>, Fault> {

@@ -11,6 +11,7 @@ use scheduler::{Pacer, Signal};
 use units::{Entry, HardState};
 
 use super::pace::Pace;
+use super::space::FreeSpace;
 use crate::monitoring::Metrics;
 
 /// How long cached sizes are used.
@@ -138,11 +139,17 @@ pub(crate) struct MeteredLog {
     log: Box<dyn RaftLog>,
     metrics: Arc<Metrics>,
     pace: Arc<Pace>,
+    free_space: Arc<FreeSpace>,
 }
 
 impl MeteredLog {
-    pub(crate) fn new(log: Box<dyn RaftLog>, metrics: Arc<Metrics>, pace: Arc<Pace>) -> Self {
-        Self { log, metrics, pace }
+    pub(crate) fn new(
+        log: Box<dyn RaftLog>,
+        metrics: Arc<Metrics>,
+        pace: Arc<Pace>,
+        free_space: Arc<FreeSpace>,
+    ) -> Self {
+        Self { log, metrics, pace, free_space }
     }
 
     /// Counts the write that an operation has caused, if it has caused one.
@@ -160,6 +167,7 @@ impl RaftLog for MeteredLog {
         entries: &[Entry],
         hard_state: Option<HardState>,
     ) -> Result<(), raftlog::Fault> {
+        self.free_space.count_logged(entries.iter().map(|entry| entry.data.len() as u64).sum());
         let done = self.log.append(entries, hard_state);
         self.counted(done)
     }

@@ -11,6 +11,8 @@
 //! written, and creates it again when there is room. Votes, reads and changes of members are
 //! accepted at all times, and a leader with a full disk transfers leadership to another member.
 //!
+//! The limits follow the size of the engine and the recent writes ([`home::SpaceLimits`]).
+//!
 //! Between two checks, the node counts the bytes that enter the log, and acts as on a full disk
 //! when they may have used up the room of the last check.
 
@@ -23,6 +25,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use backend::Stats;
+use home::{SpaceDemand, SpaceLimits};
 use hosting::Pause;
 use node::{Event, Intake};
 use parking_lot::Mutex;
@@ -31,13 +35,19 @@ use tracing::{info, warn};
 
 use super::Stores;
 use crate::queues::Queues;
-use gauge::{LevelTracker, ReserveAction};
+use gauge::{ReserveAction, SpaceLevel};
 
 pub use disk::{Disk, DiskSpace, MeasureSpace};
-pub(crate) use gauge::SpaceLevel;
 
 /// How often the disks are checked. A check costs some microseconds.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// Each check forgets this fraction of the recent writes, so that they cover about a second.
+const FORGOTTEN_DIVISOR: u64 = 4;
+
+/// The same while requests are refused. Otherwise the margin would shrink at once, and they would
+/// be accepted and refused in turns.
+const FORGOTTEN_WHILE_LOW_DIVISOR: u64 = 32;
 
 /// How long to wait before the reserve is created again after a failure. The free space may not be
 /// usable, for example because of a quota.
@@ -51,6 +61,7 @@ pub struct Space {
     disks: Vec<WatchedDisk>,
     /// The result of the last check.
     level: SpaceLevel,
+    demand: SpaceDemand,
     free_space: Arc<FreeSpace>,
 }
 
@@ -59,6 +70,8 @@ pub struct Space {
 pub(crate) struct FreeSpace {
     level: AtomicU8,
     spare: AtomicU64,
+    /// The bytes that have entered the log since the last check.
+    logged: AtomicU64,
     is_full: watch::Sender<bool>,
     fullest: Mutex<Option<DiskSpace>>,
 }
@@ -66,9 +79,11 @@ pub(crate) struct FreeSpace {
 /// A disk, and the results of its checks.
 struct WatchedDisk {
     disk: Disk,
-    gauge: LevelTracker,
-    /// Whether the reserve exists, or cannot be created for another reason than missing space.
-    kept: bool,
+    level: SpaceLevel,
+    limits: SpaceLimits,
+    /// The size of the reserve. One that cannot be created for another reason than missing space
+    /// counts as complete.
+    reserved: u64,
     /// When the reserve could not be created.
     failed: Option<Instant>,
     /// The free space at the last check that succeeded.
@@ -90,9 +105,11 @@ impl Space {
         let mut this = Self {
             disks: disks.into_iter().map(WatchedDisk::new).collect(),
             level: SpaceLevel::Ample,
+            demand: SpaceDemand::default(),
             free_space: Arc::new(FreeSpace {
                 level: AtomicU8::new(SpaceLevel::Ample as u8),
                 spare: AtomicU64::new(u64::MAX),
+                logged: AtomicU64::new(0),
                 is_full: watch::Sender::new(false),
                 fullest: Mutex::new(None),
             }),
@@ -107,16 +124,19 @@ impl Space {
         Arc::clone(&self.free_space)
     }
 
-    /// Checks all disks, and removes or creates their reserves. The level becomes at least `least`,
-    /// for reasons other than the disks. Returns whether the level has changed.
-    pub(crate) fn check(&mut self, least: SpaceLevel) -> bool {
-        for disk in &mut self.disks {
-            disk.free_reserve();
-            disk.restore_reserve();
-        }
-        let level = self.disks.iter_mut().map(WatchedDisk::update).fold(least, SpaceLevel::max);
-        let spare = self.disks.iter().map(|disk| gauge::spare(disk.room)).min();
-        self.free_space.spare.store(spare.unwrap_or(u64::MAX), Ordering::Relaxed);
+    /// Checks all disks of an engine with these sizes, and removes or creates their reserves.
+    /// Returns whether the level has changed.
+    pub(crate) fn check(&mut self, engine: Stats) -> bool {
+        let is_ample = self.level == SpaceLevel::Ample;
+        let divisor = if is_ample { FORGOTTEN_DIVISOR } else { FORGOTTEN_WHILE_LOW_DIVISOR };
+        let remembered = self.demand.recent_bytes - self.demand.recent_bytes.div_ceil(divisor);
+        let recent_bytes = remembered + self.free_space.logged.swap(0, Ordering::Relaxed);
+        self.demand = SpaceDemand { data_bytes: engine.disk_bytes, recent_bytes };
+        // The engine may lack space for its own work although the disks do not count as low.
+        let least = if engine.cramped { SpaceLevel::Low } else { SpaceLevel::Ample };
+        let level = self.disks.iter_mut().map(|disk| disk.check(self.demand)).fold(least, Ord::max);
+        let spare = self.disks.iter().map(|disk| disk.room.free.saturating_sub(disk.limits.low));
+        self.free_space.spare.store(spare.min().unwrap_or(u64::MAX), Ordering::Relaxed);
         self.free_space.level.store(level as u8, Ordering::Relaxed);
         let rooms = self.disks.iter().map(|disk| disk.room).filter(|room| *room != UNKNOWN);
         *self.free_space.fullest.lock() = rooms.min_by_key(|room| room.free);
@@ -129,14 +149,11 @@ impl Space {
         changed
     }
 
-    /// The low-space threshold of the disk that had the least free space at the last check.
-    pub(crate) fn low_threshold(&self) -> u64 {
-        self.free_space.fullest().map_or(0, gauge::low)
-    }
-
-    /// Bytes that entries may take, by the last check.
+    /// Bytes that entries may take, by the last check. The limit is below that of a full disk, so
+    /// that a disk which they fill counts as full.
     fn usable(&self) -> u64 {
-        self.disks.iter().map(|disk| gauge::usable(disk.room)).min().unwrap_or(u64::MAX)
+        let usable = |disk: &WatchedDisk| disk.room.free.saturating_sub(disk.limits.full / 2);
+        self.disks.iter().map(usable).min().unwrap_or(u64::MAX)
     }
 
     fn report(&self) {
@@ -144,7 +161,12 @@ impl Space {
         match self.level {
             SpaceLevel::Ample => info!("free-bytes" = ?free, "there is enough disk space again"),
             SpaceLevel::Low => {
-                warn!("free-bytes" = ?free, "disk space is low; refusing requests that take space");
+                let needed: Vec<u64> = self.disks.iter().map(WatchedDisk::needed).collect();
+                warn!(
+                    "free-bytes" = ?free,
+                    "needed-bytes" = ?needed,
+                    "disk space is low; refusing requests that take space"
+                );
             }
             SpaceLevel::Full => {
                 warn!("free-bytes" = ?free, "disk is full; no request enters the log")
@@ -162,6 +184,11 @@ impl FreeSpace {
     /// Bytes that can be written before space is low.
     pub(crate) fn spare(&self) -> u64 {
         self.spare.load(Ordering::Relaxed)
+    }
+
+    /// Counts bytes that enter the log.
+    pub(crate) fn count_logged(&self, bytes: u64) {
+        self.logged.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// The disk with the least free space, if any disk reports its space.
@@ -184,17 +211,36 @@ impl FreeSpace {
 impl WatchedDisk {
     fn new(mut disk: Disk) -> Self {
         let room = (disk.look)().unwrap_or(UNKNOWN);
-        let kept = disk.has_reserve(gauge::reserve(room));
-        Self { disk, gauge: LevelTracker::default(), kept, failed: None, room }
+        let limits = SpaceLimits::new(room.total, SpaceDemand::default());
+        let reserved = disk.reserve_bytes(limits.reserve);
+        // A restart must not raise the margin, so the member begins as one that accepts requests.
+        Self { disk, level: SpaceLevel::Ample, limits, reserved, failed: None, room }
+    }
+
+    fn check(&mut self, demand: SpaceDemand) -> SpaceLevel {
+        self.measure();
+        self.limits = SpaceLimits::new(self.room.total, demand);
+        self.free_reserve();
+        self.restore_reserve();
+        self.level = self.level.after(self.limits, self.room.free, self.reserved);
+        self.level
+    }
+
+    /// The free bytes from which a member that refuses requests accepts them again.
+    fn needed(&self) -> u64 {
+        self.limits.ample + if self.reserved == 0 { self.limits.reserve } else { 0 }
+    }
+
+    fn reserve_action(&self) -> ReserveAction {
+        ReserveAction::of(self.limits, self.room.free, self.reserved)
     }
 
     /// Removes the reserve if the disk is nearly full.
     fn free_reserve(&mut self) {
-        self.measure();
-        if LevelTracker::reserve_action(self.room, self.kept) == ReserveAction::Remove {
+        if self.reserve_action() == ReserveAction::Remove {
             let found = self.room.free;
             self.disk.remove_reserve();
-            self.kept = false;
+            self.reserved = 0;
             self.measure();
             warn!(
                 "path" = %self.disk.reserve.display(),
@@ -205,26 +251,23 @@ impl WatchedDisk {
         }
     }
 
-    /// Creates the reserve if there is room.
+    /// Creates or resizes the reserve if there is room.
     fn restore_reserve(&mut self) {
         let rested = self.failed.is_none_or(|at| at.elapsed() >= RESERVE_AGAIN);
-        if LevelTracker::reserve_action(self.room, self.kept) != ReserveAction::Create || !rested {
+        if self.reserve_action() != ReserveAction::Create || !rested {
             return;
         }
-        if let Err(error) = self.disk.create_reserve(gauge::reserve(self.room)) {
+        if let Err(error) = self.disk.create_reserve(self.limits.reserve) {
             let full = matches!(error.kind(), StorageFull | QuotaExceeded);
             let path = self.disk.reserve.display();
             warn!("path" = %path, "error" = %error, "failed to reserve disk space");
             // If there is another reason than missing space, the member works without a reserve.
-            (self.kept, self.failed) = (!full, Some(Instant::now()));
+            self.reserved = if full { 0 } else { self.limits.reserve };
+            self.failed = Some(Instant::now());
         } else {
-            (self.kept, self.failed) = (true, None);
+            (self.reserved, self.failed) = (self.limits.reserve, None);
         }
         self.measure();
-    }
-
-    fn update(&mut self) -> SpaceLevel {
-        self.gauge.update(self.room, self.kept)
     }
 
     /// Reads the free space. If that fails, the former value stays: a write reports a disk that
@@ -238,11 +281,13 @@ impl WatchedDisk {
 /// for a change of the free space.
 pub(crate) fn run(mut space: Space, stores: &Stores, queues: &Queues, pause: &Pause) {
     loop {
-        // The engine may lack space for its own work although the disks do not count as low.
-        if space.check(if stores.stats().cramped { SpaceLevel::Low } else { SpaceLevel::Ample }) {
+        if space.check(stores.stats()) {
             queues.post(Event::Intake(space.free_space.intake()));
         }
-        queues.post(Event::FreeSpace { bytes: space.usable() });
+        queues.post(Event::FreeSpace {
+            bytes: space.usable(),
+            spare_bytes: space.free_space.spare(),
+        });
         if !pause.wait(CHECK_EVERY) {
             return;
         }
@@ -269,30 +314,40 @@ mod tests {
         let disks = [(1 << 20, "a"), (1 << 10, "b"), (1 << 19, "c")];
         let disks = disks.map(|(free, name)| disk(free, reserve(name)));
         let mut space = Space::of_disks(disks.into());
-        assert!(space.check(SpaceLevel::Ample), "the level was not known before");
+        assert!(space.check(Stats::default()), "the level was not known before");
         assert_eq!(space.free_space().intake(), Intake::Closed);
         assert_eq!(space.free_space().spare(), 0);
         assert_eq!(space.free_space().fullest().map(|room| room.free), Some(1 << 10));
-        assert!(!space.check(SpaceLevel::Ample), "nothing has changed");
+        assert!(!space.check(Stats::default()), "nothing has changed");
     }
 
     #[test]
-    fn a_small_disk_does_not_get_the_threshold_of_a_large_one() {
+    fn the_margin_follows_the_data_and_the_writes() {
         let folder = TempDir::new().expect("there is room for a folder");
         let reserve = folder.path().join("missing").join("reserve");
-        let look = Box::new(|| Ok(DiskSpace { free: 1 << 40, total: 1 << 40 }));
-        let disks = vec![disk(1 << 20, reserve.clone()), Disk { reserve, look }];
-        let mut space = Space::of_disks(disks);
-        space.check(SpaceLevel::Ample);
-        assert_eq!(space.low_threshold(), home::SpaceLimits::of(1 << 20).low);
+        let look = Box::new(|| Ok(DiskSpace { free: 150 << 20, total: 20 << 30 }));
+        let mut space = Space::of_disks(vec![Disk { reserve, look }]);
+        let free_space = space.free_space();
+        let mut accepts = |disk_bytes: u64| {
+            space.check(Stats { disk_bytes, ..Stats::default() });
+            free_space.is_ample()
+        };
+        assert!(accepts(1 << 20));
+        assert!(!accepts(100 << 20) && accepts(1 << 20));
+        free_space.count_logged(70 << 20);
+        assert!(!accepts(1 << 20) && !accepts(1 << 20));
+        assert!((0..100).any(|_| accepts(1 << 20)), "the writes are forgotten");
     }
 
     #[test]
     fn a_member_without_disks_has_room() {
         let mut space = Space::of_disks(Vec::new());
-        assert!(!space.check(SpaceLevel::Ample));
+        assert!(!space.check(Stats::default()));
         assert!(space.free_space().is_ample() && space.free_space().spare() == u64::MAX);
-        assert!(space.check(SpaceLevel::Low), "the level can be low for other reasons");
+        assert!(
+            space.check(Stats { cramped: true, ..Stats::default() }),
+            "the level can be low for other reasons"
+        );
         assert!(!space.free_space().is_ample() && space.free_space().intake() == Intake::Open);
     }
 
@@ -301,7 +356,7 @@ mod tests {
         let folder = TempDir::new().expect("there is room for a folder");
         let missing = folder.path().join("missing").join("reserve");
         let mut space = Space::of_disks(vec![disk(1 << 20, missing)]);
-        space.check(SpaceLevel::Ample);
+        space.check(Stats::default());
         assert!(space.free_space().is_ample());
     }
 }

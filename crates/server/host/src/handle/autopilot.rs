@@ -3,15 +3,18 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use lifecycle::fencing::DataExtent;
 use proto::autopilotpb::Registry;
+use raftlog::ReadError;
 use state::{Level, Member, Members, Refusal};
 use tokio::sync::watch;
 use tracing::warn;
-use units::NodeId;
+use units::{Index, NodeId};
 use upkeep::Incident;
 use upkeep::question::{Answer, Question};
 
 use super::Handle;
+use crate::data_extent::data_extent;
 use crate::error::Error;
 
 /// How often a change of the registry is tried. Each failure means that another change has
@@ -80,6 +83,11 @@ impl Handle {
     /// Stops the member after a short while, because a peer has proven its removal.
     pub fn accept_removal(&self) {
         self.0.shutdown.stop_removed();
+    }
+
+    /// How far the member's data reaches; `None` once its log is closed. This blocks on the disk.
+    pub fn data_extent(&self, index: Index) -> Option<Result<DataExtent, ReadError>> {
+        self.0.stores.with(|open| data_extent(&self.published(), &*open.reader, index))
     }
 
     /// Adds a learner, even while a voter is down.

@@ -4,7 +4,7 @@ use config::Config;
 use host::Handle;
 use lifecycle::Contents;
 use tracing::{info, warn};
-use units::NodeId;
+use units::{Index, NodeId};
 use urls::Urls;
 
 use crate::plan::Plan;
@@ -110,4 +110,15 @@ pub(crate) fn serving_clients(config: &Config) {
         };
         info!("traffic" = "grpc+http", "address" = url.address(), "{how}");
     }
+}
+
+/// Logs that `--force-new-cluster` has finished.
+pub(crate) fn forced(handle: &Handle, former_commit: Index) {
+    info!(
+        "cluster-id" = %handle.identity().cluster,
+        "local-member-id" = %handle.identity().node,
+        "wal-commit-index" = former_commit.0,
+        "commit-index" = handle.published().applied.index.0,
+        "forcing restart member"
+    );
 }

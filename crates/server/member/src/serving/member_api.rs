@@ -55,7 +55,11 @@ pub(super) fn api_of(
     let api = if let Some(audit) = &plan.audit { api.with_audit_log(audit.log()) } else { api };
     let has_own_ca = settings.machine_dir.is_some();
     let api = if has_own_ca { api.with_own_ca() } else { api };
-    let settings = config.shared_settings();
+    let mut settings = Vec::from_iter(config.shared_settings());
+    if config.cluster.force_new {
+        let value = if config.cluster.force_acts_once() { "once" } else { "true" };
+        settings.push(("force-new-cluster", value.into()));
+    }
     let api = api.with_metrics(move |page| {
         for (name, value) in &settings {
             page.add("etcdd_setting", &[("name", *name), ("value", value.as_str())], true);

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use host::Handle;
-use lifecycle::MemberView;
 use lifecycle::bootstrap_check::{BootstrapCheck, Effect, Event};
-use proto::ApplyRule;
 use tokio::time::sleep;
 use units::NodeId;
 
 use crate::peer_client::{self, Expected};
 use crate::plan::Plan;
+use crate::timelines::view;
 
 /// Runs until it has stopped the member, or is dropped.
 pub(super) async fn run(mut machine: BootstrapCheck, plan: Arc<Plan>, handle: Handle) {
@@ -44,15 +43,4 @@ pub(super) async fn run(mut machine: BootstrapCheck, plan: Arc<Plan>, handle: Ha
             Effect::Stop(reason) => return handle.abort(reason),
         }
     }
-}
-
-/// What the member knows, except whether it has joined.
-pub(super) fn view(handle: &Handle) -> Box<MemberView> {
-    let mut view = handle.peek(|state| MemberView::of(handle.identity(), state));
-    view.has_leader = handle.leading().leadership.leader.is_some();
-    let members = view.members.current.keys().copied();
-    view.unconnected = members.filter(|id| handle.connected(*id).is_none()).collect();
-    view.outdated_etcd = handle.etcd_without(ApplyRule::PermissionsInTransactions);
-    view.journal_fault = handle.journal_fault().map(|fault| fault.kind);
-    Box::new(view)
 }

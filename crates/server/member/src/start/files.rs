@@ -1,20 +1,21 @@
 //! The effects of a start that use the data directory. They block on the disk.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use config::Error;
 use datadir::etcd::former_files;
 use datadir::{LocalCopy, shell_word};
 use host::Space;
+use lifecycle::fencing::{DataExtent, TimelineRecord};
 use lifecycle::{Directory, Effect, Event, LogSummary, RepairNote};
 use raftlog::Opened;
-use recovery::fencing::TimelineRecord;
 use state::{Machine, Member};
 use tracing::{info, warn};
 use transport::Peer;
 use units::{Index, NodeId};
 
-use super::refusals;
+use super::{recovery_effects, refusals};
 use crate::plan::{Engine, OpenedStorage, Plan};
 use crate::serving::log_lines;
 
@@ -32,8 +33,8 @@ impl Files {
             Effect::Inspect => return inspect(plan).map(Event::Inspected),
             Effect::Open => {
                 // The engine comes first, because `Plan::engine` frees the reserve of a full disk.
-                self.engine(plan)?;
-                return Ok(Event::Opened(LogSummary::of(self.log.insert(plan.open_log()?))));
+                let log = plan.open_log_of(&*self.engine(plan)?.0)?;
+                return Ok(Event::Opened(LogSummary::of(self.log.insert(log))));
             }
             Effect::OpenEngine => {
                 let state =
@@ -72,6 +73,12 @@ impl Files {
             Effect::NoteEmptied(id) => {
                 plan.data.leave_note(RepairNote::Outdated, &refusals::emptied(id, plan))?;
             }
+            Effect::MeasureData(index) => {
+                return Ok(Event::Measured(measured(measure(plan, index))));
+            }
+            Effect::SaveTimeline(_) | Effect::SaveForce(_) | Effect::FinishForce(_) => {
+                recovery_effects::save(plan, effect)?;
+            }
             Effect::OpenCopy => return self.open_copy(plan),
             Effect::BeginCopy(cluster) => {
                 let (copy, space) = self.copy.take().expect("the copy is open");
@@ -89,10 +96,12 @@ impl Files {
         plan: &Plan,
         peers: &[Member],
         is_restarted: bool,
+        forces: bool,
     ) -> Result<OpenedStorage, Error> {
         let (engine, log) = self.engine.take().zip(self.log.take()).expect("both are open");
         // An interrupted repair leaves its copy behind.
         plan.data.end_repair()?;
+        plan.data.clear_clean_stop()?;
         if let Some(repaired) = &log.repaired {
             warn!("what" = repaired, "repaired WAL");
         }
@@ -110,7 +119,7 @@ impl Files {
             if is_restarted { "restarting" } else { "starting" }
         );
         let peer = |member: &Member| Peer { id: NodeId(member.id), urls: member.peer_urls.clone() };
-        Ok(OpenedStorage { engine, log, peers: peers.iter().map(peer).collect(), is_restarted })
+        Ok(OpenedStorage { engine, log, peers: peers.iter().map(peer).collect(), forces })
     }
 
     /// The engine, which is opened or created at the first call.
@@ -129,6 +138,23 @@ impl Files {
         let (cluster, has_state) = (copy.cluster(), copy.has_state());
         Ok(Event::CopyOpened { cluster, has_state, is_replaced: copy.is_replaced() })
     }
+}
+
+fn measure(plan: &Plan, index: Index) -> Result<DataExtent, Error> {
+    // An engine that is missing must not be created.
+    if !plan.data.inspect(&plan.chosen.stores)?.has_engine {
+        return Err(Error::DataDir(format!("{} is missing", plan.data.engine.display())));
+    }
+    let engine = plan.open_engine().map_err(Error::Engine)?;
+    let log = plan.open_log_of(&*engine)?;
+    let state = Machine::open(engine, plan.host_config().state)?;
+    let extent = host::data_extent(state.published(), &*log.log.reader(), index);
+    extent.map_err(|error| Error::DataDir(error.to_string()))
+}
+
+/// A fenced member stays out even if its data cannot be read.
+pub(super) fn measured(extent: Result<DataExtent, impl Display>) -> Option<DataExtent> {
+    extent.inspect_err(|error| warn!("error" = %error, "failed to count this member's writes")).ok()
 }
 
 fn inspect(plan: &Plan) -> Result<Directory, Error> {

@@ -1,7 +1,12 @@
 //! The errors of a member that does not start. Their texts are etcd's, where etcd has one.
 
+use std::path::Path;
+
 use config::{BadConfig, Error, LOSS_REMEDY, OUTDATED_REMEDY};
-use lifecycle::{Ending, StartRefusal, StopReason};
+use datadir::shell_word;
+use lifecycle::fencing::Fence;
+use lifecycle::force::ForceRefusal;
+use lifecycle::{Ending, RepairNote, StartRefusal, StopReason};
 use units::NodeId;
 
 use crate::failure::Failure;
@@ -11,9 +16,19 @@ pub(super) fn error(refusal: StartRefusal, plan: &Plan) -> Error {
     let (log, engine) = (plan.data.log.display(), plan.data.engine.display());
     let salvage = plan.salvage_hint();
     match refusal {
-        StartRefusal::Forked(why) => Error::DataDir(why),
+        StartRefusal::Fenced(fence) => Error::DataDir(fenced(&fence, plan)),
+        StartRefusal::Force(refusal @ ForceRefusal::Interrupted) => {
+            let leftover = if_left_over(&plan.data.member.join("forced"));
+            Error::DataDir(format!("{refusal}; {leftover}"))
+        }
+        StartRefusal::Force(refusal) => Error::Bootstrap(refusal.to_string()),
+        StartRefusal::Forked(why) => {
+            let leftover = if_left_over(&plan.data.note_path(RepairNote::Forked));
+            Error::DataDir(format!("{why}; {leftover}"))
+        }
         StartRefusal::Outdated(why) => {
-            Error::DataDir(format!("{why}; {OUTDATED_REMEDY}; {salvage}"))
+            let leftover = if_left_over(&plan.data.note_path(RepairNote::Outdated));
+            Error::DataDir(format!("{why}; {OUTDATED_REMEDY}; {leftover}; {salvage}"))
         }
         StartRefusal::Emptied(id) => {
             Error::DataDir(format!("{}; {OUTDATED_REMEDY}", emptied(id, plan)))
@@ -61,6 +76,16 @@ pub(super) fn error(refusal: StartRefusal, plan: &Plan) -> Error {
 
 /// The error of a failed member. If its data is damaged, the error says how to save the rest.
 pub(super) fn of_failure(failure: Failure, plan: &Plan) -> Error {
+    if let Failure::Stopped(StopReason::LogAndEngineMismatch(what)) = &failure {
+        let (log, engine) = (plan.data.log.display(), plan.data.engine.display());
+        return Error::DataDir(format!(
+            "the raft log in {log} does not match the data in {engine}: {what}; if you have \
+             copied one data directory over another, files of both are left, such as `redo`: move \
+             {} away, and copy it again; {}",
+            plan.data.member.display(),
+            plan.salvage_hint()
+        ));
+    }
     let is_stale = matches!(failure, Failure::Stopped(StopReason::StaleLog { .. }));
     let mut error = failure.into_error();
     let text = match &mut error {
@@ -83,4 +108,25 @@ pub(super) fn of_failure(failure: Failure, plan: &Plan) -> Error {
 pub(super) fn emptied(id: NodeId, plan: &Plan) -> String {
     let log = plan.data.log.display();
     format!("member {id} has already been bootstrapped, but {log} contains no raft log")
+}
+
+/// The last message of a fenced member.
+pub(super) fn fenced(fence: &Fence, plan: &Plan) -> String {
+    let flag = format!("--data-dir {}", shell_word(&plan.config.data_dir));
+    let log = plan.config.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_word(path)));
+    let log = String::from_iter(log);
+    format!(
+        "{fence}; to keep the successor, save this member's data with `etcdutl snapshot save \
+         {flag}{log} FILE`, move the data away, and add the member again; to keep this side, stop \
+         the successor, and run `etcdutl unfence {flag}` for each fenced member"
+    )
+}
+
+/// The way forward if a marker file belongs to another state of the directory.
+fn if_left_over(marker: &Path) -> String {
+    format!(
+        "if you have copied a complete data directory over this one, and it has no such file, \
+         delete {}",
+        marker.display()
+    )
 }

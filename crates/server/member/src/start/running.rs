@@ -8,6 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use host::Handle;
 use lifecycle::bootstrap_check::BootstrapCheck;
+use lifecycle::force::ForceTiming;
+use lifecycle::timeline_monitor::{MonitorConfig, TimelineMonitor};
 use lifecycle::{Event, MemberView};
 use listen::{Bound, Workers};
 use parking_lot::Mutex;
@@ -19,7 +21,7 @@ use crate::autopilot_tasks::AutopilotTasks;
 use crate::failure::Failure;
 use crate::plan::{OpenedStorage, PeerServices, Plan, blocking};
 use crate::serving::{Servers, among_peers};
-use crate::timelines;
+use crate::timelines::{self, MonitorTask};
 
 /// The pause before a member that starts repeats a read. A member with a full disk is refused at
 /// once.
@@ -55,29 +57,13 @@ impl Running {
         mut port: Bound,
         distrusts: bool,
     ) -> Result<Self, Failure> {
-        let record = plan.recovery_files().timeline()?;
         let (workers, site) = among_peers(&mut port)?;
         match blocking(plan, move |plan| plan.start(storage, site, distrusts)).await {
             Ok((handle, peer_services)) => {
                 let peer_port = Some((port, peer_services, workers));
                 let pending = Mutex::new(Pending { distrusts, peer_port, joining: None });
                 let autopilot_tasks = AutopilotTasks::new(&handle, plan);
-                let (pilot, mut tasks) = (&autopilot_tasks.pilot, JoinSet::new());
-                if let Some(claims) = plan.resources.removal_claims.clone() {
-                    tasks.spawn(timelines::monitor(
-                        plan.clone(),
-                        handle.clone(),
-                        pilot.clone(),
-                        record,
-                    ));
-                    tasks.spawn(timelines::verify_removals(
-                        plan.clone(),
-                        handle.clone(),
-                        pilot.clone(),
-                        claims,
-                    ));
-                }
-                Ok(Self { handle, api: None, autopilot_tasks, tasks, pending })
+                Ok(Self { handle, api: None, autopilot_tasks, tasks: JoinSet::new(), pending })
             }
             Err(failure) => {
                 // The transport may have sockets on that thread. They are free when this returns.
@@ -88,7 +74,7 @@ impl Running {
     }
 
     pub(super) fn view(&self) -> Box<MemberView> {
-        bootstrap_check::view(&self.handle)
+        timelines::view(&self.handle)
     }
 
     pub(super) fn serve_peers(
@@ -96,12 +82,35 @@ impl Running {
         plan: &Arc<Plan>,
         servers: &mut Servers,
     ) -> Result<(), Failure> {
+        // Peers can ask for the member's report from here on.
+        self.autopilot_tasks.pilot.set_forks(plan.recovery_files().timeline()?.forks);
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
         self.api = Some(servers.serve_peers((&self.handle, &self.autopilot_tasks), port, plan)?);
         if let Some(machine) = BootstrapCheck::new(plan.flags(), pending.distrusts) {
             self.tasks.spawn(bootstrap_check::run(machine, Arc::clone(plan), self.handle.clone()));
         }
+        Ok(())
+    }
+
+    pub(super) fn start_monitor(
+        &mut self,
+        plan: &Arc<Plan>,
+        force: ForceTiming,
+    ) -> Result<(), Failure> {
+        let config = MonitorConfig {
+            election_timeout: plan.config.election_timeout,
+            has_autopilot: plan.config.cluster.autopilot.is_on,
+            restore_sites: timelines::restore_sites(&plan.config),
+            force,
+        };
+        let task = MonitorTask {
+            plan: Arc::clone(plan),
+            handle: self.handle.clone(),
+            pilot: self.autopilot_tasks.pilot.clone(),
+            claims: plan.resources.removal_claims.clone().expect("the member has no journal"),
+        };
+        self.tasks.spawn(task.run(TimelineMonitor::new(config, plan.recovery_files().timeline()?)));
         Ok(())
     }
 
@@ -113,7 +122,11 @@ impl Running {
             Ok(Err(_)) => return Err(Failure::Stopped(handle.stopped().await)),
             Err(_) => false,
         };
-        Ok(Event::Observed(Box::new(MemberView { has_joined, ..*self.view() })))
+        let view = *self.view();
+        // A node that is stuck on its disk must not hide what the member waits for.
+        let status = timeout(OBSERVE_EVERY, self.handle.status()).await.ok().and_then(Result::ok);
+        let last = status.map_or(view.last, |status| status.consensus.last);
+        Ok(Event::Observed(Box::new(MemberView { has_joined, last, ..view })))
     }
 
     pub(super) async fn compare_beside_etcd(&self) -> Result<(), Failure> {

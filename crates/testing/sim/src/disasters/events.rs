@@ -48,6 +48,7 @@ impl DisasterRun<'_> {
                     && disk.record.unfence().is_some()
                 {
                     disk.must_stay_out = false;
+                    disk.rejected.insert(disk.fenced_by);
                 }
                 "unfenced"
             }
@@ -69,7 +70,7 @@ impl DisasterRun<'_> {
     fn clone_disk(&mut self, at: usize) -> &'static str {
         let original = self.hosts[self.random.below(PRODUCTION)].disk.clone();
         let Some(disk) = original else { return "nothing to clone" };
-        self.install([at], DiskImage { force_token: None, ..disk });
+        self.install([at], DiskImage { force: Default::default(), ..disk });
         (self.hosts[at].has_force_flag, self.hosts[at].is_force_wanted) = (true, true);
         self.tally.note("disaster: cloned");
         "cloned, with the force flag"
@@ -80,6 +81,7 @@ impl DisasterRun<'_> {
         let backup = self.random.pick(&self.backups);
         let mut disk = DiskImage { log: backup.state.clone(), ..DiskImage::default() };
         disk.timeline = backup.provenance.timeline.fork(disk.revision(), ForkCause::Restored(0));
+        disk.forks = [&backup.forks[..], &[(backup.history, ForkCause::Restored(0))]].concat();
         let is_alone = at >= PRODUCTION || self.random.permille(500);
         let (voters, restored) =
             if is_alone { (at..at + 1, at..=at) } else { (0..PRODUCTION, 0..=at) };

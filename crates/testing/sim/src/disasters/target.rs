@@ -42,6 +42,7 @@ impl DisasterRun<'_> {
             wall_time,
             true_time: self.now,
             history: disk.history,
+            forks: disk.forks,
         };
         match self.succession(&next, &newest) {
             Succession::Continue => next.is_full = self.random.permille(300),

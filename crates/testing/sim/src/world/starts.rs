@@ -106,7 +106,9 @@ impl World {
                 let (own, mismatch) = (listed().find(|it| *it == id), "other members".to_owned());
                 return Ok(Event::Matched { known, own, mismatch: (!fits).then_some(mismatch) });
             }
-            Effect::Probe(members, _) => return Ok(Event::Probed(self.probe(members))),
+            Effect::Probe(members, _) | Effect::ProbeToJoin(members, _) => {
+                return Ok(Event::Probed(self.probe(members)));
+            }
             Effect::MakeDirectory | Effect::BeginCopy(_) => {}
             Effect::CreateEngine => member.disk.create_engine(),
             Effect::OpenForEtcd(version) => {

@@ -21,7 +21,7 @@ const OF_JOURNALS: [&str; 7] = [
 ];
 
 /// Situations that the runs with the autopilot must contain.
-const OF_AUTOPILOTS: [&str; 16] = [
+const OF_AUTOPILOTS: [&str; 18] = [
     "autopilot: dead voter",
     "autopilot: leadership moved",
     "autopilot: surplus voter",
@@ -29,6 +29,8 @@ const OF_AUTOPILOTS: [&str; 16] = [
     "disaster: cloned",
     "disaster: fenced",
     "disaster: forced",
+    "disaster: forced again",
+    "disaster: restore survived",
     "disaster: restored",
     "disaster: rolled back",
     "disaster: split reported",

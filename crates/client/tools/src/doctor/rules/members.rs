@@ -23,6 +23,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     } else {
         quorum(evidence, report);
         report.findings.extend(even_voters(&evidence.now));
+        report.findings.extend(force_flag(evidence));
     }
     for member in &evidence.now.members {
         let (label, why) = (member.label(), member.problem.clone().unwrap_or_default());
@@ -60,8 +61,9 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
 
 pub(super) fn quorum_lost<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
     let advice = "start the voters that are down, and check their network; only if a majority is \
-                  lost for good, stop all members and start one as `etcdd ... \
-                  --force-new-cluster`, which loses the writes that it has not received";
+                  lost for good, stop all members and start the one with the highest term and \
+                  index as `etcdd ... --force-new-cluster`, which loses the writes that it has not \
+                  received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
         .mend(advice, status_at(urls))
 }
@@ -87,6 +89,10 @@ fn quorum(evidence: &Evidence, report: &mut Report) {
         }
         (true, Err(why)) => report.skip("a linearizable read", why),
         (true, Ok(())) => {}
+    }
+    // A voter on another timeline looks available, but is no part of the quorum.
+    if !evidence.timelines.is_empty() {
+        return report.skip("how many voters may fail", "members are on different timelines");
     }
     let leader = now.members.iter().find(|member| member.is_leader);
     let leads = leader.map(|leader| format!("{} leads; ", leader.label())).unwrap_or_default();
@@ -122,6 +128,29 @@ fn even_voters(now: &Survey) -> Option<Finding> {
         Some(learner) => finding.mend("promote a learner, or remove a voter", promote(learner)),
         None => finding.mend("add and promote a member, or remove a voter", ADD),
     })
+}
+
+/// etcdd shows the flag as `once` where a repetition has no effect.
+fn force_flag(evidence: &Evidence) -> Option<Finding> {
+    let is_set = |member: &&Member| {
+        let value = evidence.setting(member, "force-new-cluster");
+        value.is_some_and(|value| go::parse_bool(&value) == Ok(true))
+    };
+    let members = Vec::from_iter(evidence.now.members.iter().filter(is_set));
+    let lines = members.iter().map(|member| {
+        format!(
+            "if {} starts while the other voters are down, it removes them, with any writes that \
+             it lacks",
+            member.label()
+        )
+    });
+    let advice = "remove the flag from the member's configuration; this finding ends when the \
+                  member has restarted without it";
+    let finding =
+        Finding::new(Check::ForceFlagSet, Severity::Warning, "--force-new-cluster is still set");
+    let finding = finding.of(members.iter().copied()).because(lines);
+    (!members.is_empty())
+        .then(|| finding.mend(advice, restart(&evidence.now, "--force-new-cluster=false")))
 }
 
 fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {

@@ -20,6 +20,9 @@ const FORECAST_MIN_S: f64 = 600.0;
 /// The recent revisions that an advised compaction leaves for watchers and paginated reads.
 const SPARED_REVISIONS_MAX: u64 = 10_000;
 
+/// Below this share of the quota, a cleared alarm does not return at once.
+const ROOM_PERCENT: u64 = 60;
+
 const DISARM: &str = "etcdctl alarm disarm";
 
 /// The space that is left on a member, and how fast it is used.
@@ -75,6 +78,13 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
 /// The advice and the command for the NOSPACE alarm.
 fn no_space_remedy(evidence: &Evidence) -> (String, String) {
     let now = &evidence.now;
+    let has_room = |(member, status): (&Member, &MemberStatus)| {
+        let used = counted_bytes(member, status).saturating_mul(100);
+        status.quota_bytes.is_some_and(|quota| used < quota.saturating_mul(ROOM_PERCENT))
+    };
+    if now.up().all(has_room) {
+        return ("the quota has room again, so clear the alarm".to_owned(), DISARM.to_owned());
+    }
     let compaction = format!("{} && {DISARM}", compact(now, newest_revision(now)));
     let is_filled_by_history = now.up().any(|(member, status)| {
         let half = status.quota_bytes.unwrap_or_default() / 2;
@@ -304,7 +314,8 @@ fn raise_quota(now: &Survey) -> String {
     reconfigure(now, &format!("--quota-backend-bytes={bytes}"))
 }
 
-/// The commands that free the space of the history. A second compaction at a revision would fail.
+/// The commands that free the space of the history. A second compaction at a revision fails, and a
+/// long one outlasts its command, so the rest does not depend on its result.
 fn compact(now: &Survey, revision: u64) -> String {
     // `--cluster` would fail if a member is down.
     let urls =
@@ -314,7 +325,7 @@ fn compact(now: &Survey, revision: u64) -> String {
     let defrag = format!("etcdctl defrag {members}");
     match compacted_revision(now) {
         Some(compacted) if compacted >= revision => defrag,
-        _ => format!("etcdctl compaction --physical {revision} && {defrag}"),
+        _ => format!("etcdctl compaction --physical {revision} ; {defrag}"),
     }
 }
 

@@ -190,7 +190,7 @@ fn a_forecast_needs_action_only_after_a_long_interval() {
     assert!(!grown_in(2_000).needs_action());
     let finding = grown_in(600_000).findings.remove(0);
     assert_eq!(finding.command, "etcdd ... --quota-backend-bytes=4000000000");
-    assert!(finding.advice.contains("compaction --physical 3600 && etcdctl defrag --cluster"));
+    assert!(finding.advice.contains("compaction --physical 3600 ; etcdctl defrag --cluster"));
     assert!(grown_in(600_000).needs_action());
 }
 
@@ -519,4 +519,42 @@ fn thresholds_are_set_by_name() {
 fn times_are_rounded_and_keys_are_quoted_for_a_shell() {
     assert_eq!([1.0, 119.0, 7_200.0].map(span), ["1 second", "119 seconds", "2 hours"]);
     assert_eq!(["/a/", "a'; b\\n"].map(shell_word), ["/a/", "$'a\\'; b\\n'"]);
+}
+
+#[test]
+fn a_nospace_alarm_is_only_cleared_once_the_quota_has_room() {
+    let command = |used_bytes| {
+        let mut evidence = cluster(|members| {
+            stop(&mut members[2], MemberState::Down);
+            for member in &mut members[..2] {
+                status(member).used_bytes = used_bytes;
+                status(member).alarms.push(Alarm { member: MemberId(1), kind: "NOSPACE".into() });
+            }
+        });
+        evidence.live_bytes = Some(1_000);
+        let findings = judged(evidence).findings;
+        findings.into_iter().find(|it| it.id == Check::AlarmNospace).unwrap().command
+    };
+    assert!(command(2_000_000_000).starts_with("etcdctl compaction --physical 4000 ; etcdctl"));
+    assert_eq!(command(1_000), "etcdctl alarm disarm");
+}
+
+#[test]
+fn a_force_flag_is_found_unless_it_acts_once() {
+    let with = |value: &str| {
+        showing(&format!("etcdd_setting{{name=\"force-new-cluster\",value=\"{value}\"}} 1"))
+    };
+    assert_eq!(found(with("true")), ["force-flag-set m2"]);
+    assert_eq!(found(with("once")), NONE);
+}
+
+#[test]
+fn during_a_split_brain_no_other_finding_advises_a_change() {
+    let mut evidence = cluster(|members| stop(&mut members[1], MemberState::Down));
+    evidence.hashes[2].1 = Ok(Hashed { compacted: 0, revision: 4_000, hash: 8 });
+    evidence.timelines.insert(MemberId(1), Err("denied".into()));
+    let findings = judged(evidence).findings;
+    assert_eq!(findings[0].id, Check::SplitBrain);
+    assert!(findings.iter().any(|it| it.id == Check::HashesDiffer), "{findings:?}");
+    assert!(findings[1..].iter().all(|it| it.command == "etcdctl doctor"), "{findings:?}");
 }

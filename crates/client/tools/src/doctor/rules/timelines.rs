@@ -6,7 +6,7 @@ use recovery::{Timeline, TimelineRelation};
 
 use super::words::counted;
 use crate::doctor::evidence::Evidence;
-use crate::doctor::report::{Check, Finding, Severity};
+use crate::doctor::report::{Check, Finding, Report, Severity};
 use crate::inspect::escape;
 
 const ADVICE: &str = "choose the side to keep, and send all clients there; stop the other side's \
@@ -14,6 +14,15 @@ const ADVICE: &str = "choose the side to keep, and send all clients there; stop 
     below lists the keys to copy back; move their data directories away, and add them again; if a \
     member that you keep is fenced, run `etcdutl unfence --data-dir DIR`; if backups are refused \
     afterwards, save one with --new-cluster";
+
+/// The findings whose advice changes neither data nor members.
+const SAFE_ADVICE: [Check; 5] = [
+    Check::CertificateExpiry,
+    Check::ClockSkew,
+    Check::DominantClient,
+    Check::ForceFlagSet,
+    Check::LargePrefix,
+];
 
 /// The members on one timeline.
 #[derive(Default)]
@@ -24,7 +33,18 @@ struct TimelineSide {
     has_leader: bool,
 }
 
-pub(super) fn split_brain(evidence: &Evidence) -> Option<Finding> {
+/// Puts a split brain first. The advice of most other findings assumes a single history: a repair,
+/// a removal or a compaction could discard the only copy of one side's writes.
+pub(super) fn check(evidence: &Evidence, report: &mut Report) {
+    let Some(split_brain) = split_brain(evidence) else { return };
+    for finding in report.findings.iter_mut().filter(|it| !SAFE_ADVICE.contains(&it.id)) {
+        finding.advice = "resolve the split brain first, and then check again".into();
+        finding.command = "etcdctl doctor".into();
+    }
+    report.findings.insert(0, split_brain);
+}
+
+fn split_brain(evidence: &Evidence) -> Option<Finding> {
     evidence.timelines.first_key_value()?;
     let mut sides = BTreeMap::<&str, TimelineSide>::new();
     for status in evidence.timelines.values().flatten().flatten() {

@@ -68,17 +68,17 @@ fn room(path: &Path) -> io::Result<DiskSpace> {
 }
 
 impl Disk {
-    /// Whether the reserve exists with this size. A reserve of another size is removed.
-    pub(super) fn has_reserve(&self, bytes: u64) -> bool {
-        let found = fs::metadata(&self.reserve);
-        let whole = found.as_ref().is_ok_and(|found| found.len() == bytes);
-        if found.is_ok() && !whole {
+    /// The size of the reserve; 0 if there is none. A reserve below this size is removed.
+    pub(super) fn reserve_bytes(&self, bytes_min: u64) -> u64 {
+        let Ok(found) = fs::metadata(&self.reserve) else { return 0 };
+        if found.len() < bytes_min {
             self.remove_reserve();
+            return 0;
         }
-        whole
+        found.len()
     }
 
-    /// Creates the reserve. If that fails, nothing of it remains.
+    /// Creates or replaces the reserve. If that fails, nothing of it remains.
     pub(super) fn create_reserve(&self, bytes: u64) -> io::Result<()> {
         let made = self.allocate(bytes);
         if made.is_err() {

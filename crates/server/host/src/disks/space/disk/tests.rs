@@ -19,13 +19,13 @@ fn folder() -> TempDir {
 fn a_reserve_takes_its_room_until_it_is_given_back() {
     let folder = folder();
     let disk = disk(&folder);
-    assert!(!disk.has_reserve(BYTES));
+    assert_eq!(disk.reserve_bytes(BYTES), 0);
     disk.create_reserve(BYTES).expect("there is room");
-    assert!(disk.has_reserve(BYTES));
+    assert_eq!(disk.reserve_bytes(BYTES / 2), BYTES);
     let file = fs::metadata(&disk.reserve).expect("it is there");
     assert!(file.blocks() * 512 >= BYTES, "the file takes up its space");
     disk.remove_reserve();
-    assert!(!disk.has_reserve(BYTES) && !disk.reserve.exists());
+    assert!(disk.reserve_bytes(BYTES) == 0 && !disk.reserve.exists());
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn a_reserve_that_is_not_whole_is_none() {
     let folder = folder();
     let disk = disk(&folder);
     disk.create_reserve(BYTES / 2).expect("there is room");
-    assert!(!disk.has_reserve(BYTES));
+    assert_eq!(disk.reserve_bytes(BYTES), 0);
     assert!(!disk.reserve.exists(), "an incomplete reserve is removed");
 }
 

@@ -1,0 +1,303 @@
+//! What a member does when a peer URL runs a successor: a cluster that was forced or restored
+//! from the member's own timeline.
+//!
+//! | the successor left by | at the URL of | the member |
+//! |---|---|---|
+//! | a force | any member | is fenced at once, even with a quorum |
+//! | a restore | a voter | is fenced if it is starting or has lost its quorum |
+//! | a restore that has coexisted with a quorum | | reports the conflict, and is never fenced |
+//!
+//! Only the step that left the member's own timeline counts. So does only a dialed URL that the
+//! successor claims: a copy cannot fence a member by calling it, or by listening on the port of a
+//! stopped voter.
+//!
+//! A member that confirms a quorum after it has seen a restore records the restore as coexisting,
+//! and tells the restored side. Both sides pass that on in their [reports](TimelineReport). So a
+//! member that missed the event learns of it from the very peer that would fence it.
+
+mod fence;
+#[cfg(test)]
+mod tests;
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::{iter, mem};
+
+use recovery::{Fork, ForkCause, Timeline, TimelineId, TimelineRelation};
+use serde::{Deserialize, Serialize};
+use tracing::{error, info};
+use units::{Position, planted};
+
+pub use self::fence::{DataExtent, Fence};
+use crate::facts::MemberView;
+
+/// The former peers that a member keeps dialing. This is enough for two clusters of nine voters.
+const FORMER_PEERS_MAX: usize = 16;
+
+/// The coexisting restores that a member remembers. Only those that still run matter.
+const COEXISTING_MAX: usize = 32;
+
+/// What a running member says about its history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct TimelineReport {
+    /// The cluster's ID.
+    pub cluster: u64,
+    /// The member's timeline.
+    pub timeline: Timeline,
+    /// Its newest revision.
+    pub revision: i64,
+    /// Whether it leads, or reaches its leader.
+    pub has_leader: bool,
+    /// The peer URLs that it advertises, or is registered with.
+    pub peer_urls: Vec<String>,
+    /// What it has recorded about forks. Release 0.1.4 reports none of this.
+    #[serde(flatten)]
+    pub forks: ForkFacts,
+}
+
+/// Facts about forks that the text form of a timeline has no room for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct ForkFacts {
+    /// The restored timelines that have run next to a quorum of the original, the newest first.
+    coexisting: Vec<TimelineId>,
+    /// For each timeline that this member has left by a force: the term and the index of the last
+    /// entry in its log.
+    forced_after: Vec<(TimelineId, u64, u64)>,
+}
+
+/// What a member remembers about its timeline, even if its engine is lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct TimelineRecord {
+    cluster: u64,
+    /// The member's timeline.
+    pub timeline: Timeline,
+    /// The peer URLs of the other voters, and of the replicas in a cluster from `etcdd init`.
+    pub voters: Vec<String>,
+    /// The peer URLs of all other members.
+    #[serde(default)]
+    learners: Vec<String>,
+    /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still run.
+    pub former_peers: Vec<String>,
+    fence: Option<Fence>,
+    /// The successors that an operator has rejected.
+    rejected: Vec<TimelineId>,
+    /// What the member passes on in its reports.
+    #[serde(flatten)]
+    pub forks: ForkFacts,
+}
+
+/// Which members a restore can begin on, so that it replaces the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RestoreSites {
+    /// In a static cluster, a restore at a learner's URL is a drill.
+    #[default]
+    Voters,
+    /// In a cluster from `etcdd init`, a recovery can begin on any machine.
+    AllMembers,
+}
+
+impl TimelineRecord {
+    /// Records the member's present state. A new timeline is not fenced.
+    pub(crate) fn update(&mut self, view: &MemberView, sites: RestoreSites) {
+        let (mut voters, mut learners) = (Vec::new(), Vec::new());
+        for member in view.others() {
+            let is_site = !member.is_learner || sites == RestoreSites::AllMembers;
+            if is_site { &mut voters } else { &mut learners }.extend(member.peer_urls);
+        }
+        let former = mem::replace(&mut self.voters, voters);
+        if self.timeline.compare(&view.timeline).differs() {
+            (self.fence, self.rejected) = (None, Vec::new());
+            self.former_peers.splice(..0, former);
+            self.former_peers.truncate(FORMER_PEERS_MAX);
+        }
+        self.former_peers.retain(|url| !self.voters.contains(url) && !learners.contains(url));
+        (self.cluster, self.learners) = (view.identity.cluster.0, learners);
+        self.timeline.clone_from(&view.timeline);
+    }
+
+    /// Records the last entry of the log with which a force has begun the present timeline.
+    pub(crate) fn note_force(&mut self, last: Position) {
+        let ancestors = &self.timeline.ancestors;
+        let noted = &mut self.forks.forced_after;
+        noted.retain(|(parent, ..)| ancestors.iter().any(|fork| fork.parent == *parent));
+        noted.extend(ancestors.first().map(|fork| (fork.parent, last.term.0, last.index.0)));
+    }
+
+    /// The peer URLs of all other members.
+    pub(crate) fn member_urls(&self) -> impl Iterator<Item = &String> {
+        self.voters.iter().chain(&self.learners)
+    }
+
+    /// Whether the member at a peer URL has another history. A former peer's address can pass to a
+    /// different cluster, which is no conflict.
+    #[must_use]
+    pub fn conflicts_with(&self, url: &String, report: &TimelineReport) -> bool {
+        let relation = self.timeline.compare(&report.timeline);
+        let is_reused = self.former_peers.contains(url) && report.cluster != self.cluster;
+        let serves_apart = report.has_leader
+            && report.revision > 1
+            && !accepts_removal(&self.timeline, &report.timeline);
+        relation.is_fork() || (relation.differs() || serves_apart) && !is_reused
+    }
+
+    /// The IDs under which another side could fence this member because of a restore, and which
+    /// are not known to coexist. On machines from `etcdd init`, any restore can do that.
+    pub(crate) fn restore_ids(
+        &self,
+        other: &TimelineReport,
+        sites: RestoreSites,
+    ) -> Vec<TimelineId> {
+        let relation = self.timeline.compare(&other.timeline);
+        let is_other = other.cluster != self.cluster || relation.differs();
+        let branch = match self.step_to(&other.timeline) {
+            Some((branch, fork)) if fork.cause != ForkCause::Forced => Some(branch),
+            None if sites == RestoreSites::AllMembers
+                && is_other
+                && relation != TimelineRelation::Descendant =>
+            {
+                None
+            }
+            _ => return Vec::new(),
+        };
+        let ids = branch.into_iter().chain(other.timeline.id);
+        ids.filter(|id| !self.forks.coexisting.contains(id)).collect()
+    }
+
+    /// Records that these timelines have run next to a quorum of the original.
+    pub(crate) fn note_coexisting(&mut self, ids: impl IntoIterator<Item = TimelineId>) {
+        let known = &mut self.forks.coexisting;
+        for id in ids {
+            if !known.contains(&id) && !planted!(CoexistenceForgotten) {
+                known.insert(0, id);
+            }
+        }
+        known.truncate(COEXISTING_MAX);
+    }
+
+    /// Records those of these timelines that a peer knows to coexist. Taking all that it knows
+    /// could push out the ones that matter here.
+    pub(crate) fn adopt_coexisting(&mut self, mut ids: Vec<TimelineId>, from: &TimelineReport) {
+        ids.retain(|id| from.forks.coexisting.contains(id));
+        self.note_coexisting(ids);
+    }
+
+    /// Whether the other side was restored from this timeline, and is known to coexist with it.
+    pub(crate) fn coexists_with(&self, report: &TimelineReport) -> bool {
+        let step = self.step_to(&report.timeline);
+        step.is_some_and(|(branch, _)| self.forks.coexisting.contains(&branch))
+    }
+
+    /// Learns what the peers know about restores. Returns the fence that their reports call for;
+    /// that of a force comes first. `restored` is a restore that only `etcdd init` has recorded.
+    pub(crate) fn examine(
+        &mut self,
+        reports: &[(String, TimelineReport)],
+        restored: Option<(String, TimelineId)>,
+    ) -> Option<Fence> {
+        let unknown = reports.iter().flat_map(|(_, it)| self.restore_ids(it, RestoreSites::Voters));
+        let mut ids = Vec::from_iter(unknown);
+        ids.extend(self.fence.as_ref().and_then(Fence::restore));
+        ids.extend(restored.as_ref().map(|(_, id)| *id));
+        reports.iter().for_each(|(_, report)| self.adopt_coexisting(ids.clone(), report));
+
+        // A cluster with a leader is about to see the restore, and to record it as coexisting.
+        let is_led = reports.iter().any(|(_, report)| {
+            report.has_leader && self.timeline.compare(&report.timeline) == TimelineRelation::Same
+        });
+        let found = reports.iter().filter_map(|(url, report)| self.successor_at(url, report));
+        let found = found.chain(restored.map(|(url, id)| Fence::of_machine(url, id)));
+        let applies = |fence: &Fence| {
+            let is_spared = |id| is_led || self.forks.coexisting.contains(&id);
+            !self.rejected.contains(&fence.successor()) && !fence.restore().is_some_and(is_spared)
+        };
+        found.filter(applies).min_by_key(|fence| fence.restore().is_some())
+    }
+
+    /// Lifts a fence that a restore has caused, if that restore is now known to coexist. The
+    /// member was fenced before the rest of its cluster saw the restore.
+    pub(crate) fn lift_if_coexisting(&mut self) {
+        let coexists = |id| self.forks.coexisting.contains(&id);
+        if self.fence.take_if(|fence| fence.restore().is_some_and(coexists)).is_some() {
+            info!("lifted the fence, because this member's cluster has survived that restore");
+        }
+    }
+
+    pub(crate) fn set_fence(&mut self, fence: Fence) {
+        self.fence = Some(fence);
+    }
+
+    /// Whether the record says nothing that a start needs.
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        self.timeline.is_unknown()
+            && self.fence.is_none()
+            && self.rejected.is_empty()
+            && self.forks.coexisting.is_empty()
+    }
+
+    /// Why the member must stay out, if it must.
+    #[must_use]
+    pub fn fence(&self) -> Option<&Fence> {
+        self.fence.as_ref()
+    }
+
+    /// The record as the next start reads it.
+    #[must_use]
+    pub fn reloaded(self) -> Self {
+        Self { fence: self.fence.filter(|_| !planted!(FenceForgotten)), ..self }
+    }
+
+    /// Lifts the fence, and returns the successor. That timeline cannot fence the member again.
+    pub fn unfence(&mut self) -> Option<TimelineId> {
+        let successor = self.fence.take()?.successor();
+        self.rejected.push(successor);
+        Some(successor)
+    }
+
+    fn successor_at(&self, url: &String, report: &TimelineReport) -> Option<Fence> {
+        let (branch, fork) = self.step_to(&report.timeline)?;
+        let successor = report.timeline.id.filter(|_| report.peer_urls.contains(url))?;
+        if fork.cause == ForkCause::Forced {
+            let mut positions = report.forks.forced_after.iter();
+            let last = positions.find(|it| it.0 == fork.parent).map(|it| (it.1, it.2));
+            let fence = Fence::of_force(url.clone(), successor, fork.revision, last);
+            return self.member_urls().any(|it| it == url).then_some(fence);
+        }
+        let fence = Fence::of_restore(url.clone(), successor, fork.revision, branch);
+        self.voters.contains(url).then_some(fence)
+    }
+
+    /// The step by which another timeline has left this one, and the timeline that it began. A
+    /// restored member without an ID has never had a leader, and may never get one.
+    fn step_to(&self, other: &Timeline) -> Option<(TimelineId, Fork)> {
+        let own = self.timeline.id?;
+        lineage(other).zip(other.ancestors.iter().copied()).find(|(_, fork)| fork.parent == own)
+    }
+}
+
+/// Whether a member believes a peer that says that it was removed. `--force-new-cluster` removes
+/// all other members, but only on its own timeline. Data from before the first timeline can be
+/// forced too, and then has none.
+#[must_use]
+pub fn accepts_removal(own: &Timeline, peer: &Timeline) -> bool {
+    let is_older = own.id.is_some() && peer.is_unknown();
+    !(own.compare(peer).differs() || is_older) || planted!(OtherTimelineRemoves)
+}
+
+/// The ID of a timeline, followed by those of its ancestors. It is empty without an ID.
+pub(crate) fn lineage(timeline: &Timeline) -> impl Iterator<Item = TimelineId> {
+    let ancestors = timeline.ancestors.iter().map(|fork| Some(fork.parent));
+    iter::once(timeline.id).chain(ancestors).map_while(|id| id)
+}
+
+/// Logs that a peer URL has a conflicting timeline.
+pub(crate) fn log_conflict(own: &Timeline, url: &str, other: &TimelineReport) {
+    error!(
+        "remote-peer-url" = url,
+        "local-timeline" = %own,
+        "remote-timeline" = %other.timeline,
+        "remedy" = "`etcdctl doctor` shows how to keep either side",
+        "a peer is on another timeline of this cluster; no data is exchanged with it"
+    );
+}

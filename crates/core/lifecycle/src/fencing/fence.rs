@@ -1,0 +1,145 @@
+//! Why a member is fenced, and whether it has writes that the successor lacks.
+
+use alloc::string::String;
+use core::fmt;
+
+use recovery::TimelineId;
+use serde::{Deserialize, Serialize};
+use units::{Index, Term};
+
+/// Why a member is fenced. Release 0.1.4 has stored only the URL and the successor.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Fence {
+    url: String,
+    successor: TimelineId,
+    /// The timeline that a restore has begun; `None` after a force.
+    restore: Option<TimelineId>,
+    /// The successor's revision when it left this member's timeline.
+    fork_revision: Option<i64>,
+    /// The term and the index of the last entry that a force has kept.
+    forced_after: Option<(u64, u64)>,
+    /// `None` until the member's data is measured.
+    writes: Option<UnsharedWrites>,
+}
+
+/// How far the data of a stopped member reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DataExtent {
+    /// The revision of its engine.
+    pub revision: i64,
+    /// The later entries in its log that can raise the revision.
+    pub unapplied_writes: u64,
+    /// The term of its last entry.
+    pub last_term: Term,
+    /// The term of the entry that was asked for, if the log has that entry.
+    pub term_at_index: Option<Term>,
+}
+
+/// The writes to keys that a fenced member has, and its successor lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum UnsharedWrites {
+    Exactly(u64),
+    /// Some are only in the log, and may fail when they are applied.
+    AtMost(u64),
+    /// The two logs may differ before the fork's revision, which adds to this number.
+    AtLeast(u64),
+}
+
+impl Fence {
+    pub(super) fn of_force(
+        url: String,
+        successor: TimelineId,
+        revision: i64,
+        forced_after: Option<(u64, u64)>,
+    ) -> Self {
+        let fork_revision = Some(revision);
+        Self { url, successor, restore: None, fork_revision, forced_after, writes: None }
+    }
+
+    pub(super) fn of_restore(
+        url: String,
+        successor: TimelineId,
+        revision: i64,
+        branch: TimelineId,
+    ) -> Self {
+        Self { restore: Some(branch), ..Self::of_force(url, successor, revision, None) }
+    }
+
+    /// The fence of a restore by `etcdd init` whose timeline does not show its origin.
+    pub(super) fn of_machine(url: String, successor: TimelineId) -> Self {
+        Self { fork_revision: None, ..Self::of_restore(url, successor, 0, successor) }
+    }
+
+    /// The peer URL of the successor.
+    #[must_use]
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    pub(super) fn successor(&self) -> TimelineId {
+        self.successor
+    }
+
+    /// The timeline that the restore has begun; `None` unless a restore has caused the fence.
+    #[must_use]
+    pub fn restore(&self) -> Option<TimelineId> {
+        self.restore
+    }
+
+    /// The index whose term [`count_writes`](Self::count_writes) needs; `None` if there is nothing
+    /// to count.
+    pub(crate) fn index_to_measure(&self) -> Option<Index> {
+        let index = Index(self.forced_after.map_or(0, |(_, index)| index));
+        (self.fork_revision.is_some() && self.writes.is_none()).then_some(index)
+    }
+
+    /// Compares the member's data with the point at which the successor has left.
+    pub(crate) fn count_writes(&mut self, own: DataExtent) {
+        let Some(fork_revision) = self.fork_revision else { return };
+        let beyond_fork = |revision: i64| u64::try_from(revision - fork_revision).unwrap_or(0);
+        let applied = beyond_fork(own.revision);
+        let all = beyond_fork(own.revision.saturating_add_unsigned(own.unapplied_writes));
+        // A snapshot has only committed writes. A force also keeps uncommitted entries, which a
+        // later leader of this member may have replaced with others of the same revisions.
+        let logs_match =
+            |(term, _)| own.last_term <= Term(term) || own.term_at_index == Some(Term(term));
+        self.writes =
+            Some(if self.restore.is_none() && !self.forced_after.is_some_and(logs_match) {
+                UnsharedWrites::AtLeast(applied)
+            } else if applied == all {
+                UnsharedWrites::Exactly(all)
+            } else {
+                UnsharedWrites::AtMost(all)
+            });
+    }
+}
+
+impl fmt::Display for Fence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = match (self.restore, self.fork_revision) {
+            (Some(_), _) => "restored",
+            (None, Some(_)) => "forced",
+            (None, None) => "restored or forced",
+        };
+        write!(
+            f,
+            "this member is fenced: {} runs a cluster that was {cause} from this one",
+            self.url
+        )?;
+        self.fork_revision.iter().try_for_each(|revision| write!(f, " at revision {revision}"))?;
+        let (bound, count) = match self.writes {
+            None | Some(UnsharedWrites::AtLeast(0)) => {
+                return f.write_str("; this member may have writes that the successor lacks");
+            }
+            Some(UnsharedWrites::Exactly(0)) => {
+                return f.write_str("; this member has no writes to keys that the successor lacks");
+            }
+            Some(UnsharedWrites::Exactly(count)) => ("", count),
+            Some(UnsharedWrites::AtMost(count)) => ("up to ", count),
+            Some(UnsharedWrites::AtLeast(count)) => ("at least ", count),
+        };
+        let writes = if count == 1 { "write" } else { "writes" };
+        write!(f, "; this member has {bound}{count} {writes} that the successor lacks")
+    }
+}

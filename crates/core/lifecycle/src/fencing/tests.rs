@@ -1,0 +1,106 @@
+//! Which reports fence a member, and what the fence says.
+
+use alloc::string::ToString;
+use alloc::vec;
+
+use units::Term;
+
+use super::*;
+
+fn record() -> TimelineRecord {
+    let (voters, learners) = (vec!["voter".into()], vec!["learner".into()]);
+    let timeline = "b,a@1".parse().unwrap();
+    TimelineRecord { cluster: 1, timeline, voters, learners, ..TimelineRecord::default() }
+}
+
+fn report(url: &str, timeline: &str) -> (String, TimelineReport) {
+    let (timeline, peer_urls) = (timeline.parse().unwrap(), vec![url.into()]);
+    (url.into(), TimelineReport { cluster: 1, timeline, peer_urls, ..TimelineReport::default() })
+}
+
+fn fence_at(url: &str, timeline: &str) -> Option<Fence> {
+    record().examine(&[report(url, timeline)], None)
+}
+
+#[test]
+fn a_peer_without_a_timeline_removes_only_members_without_one() {
+    let [known, unknown] = ["a", ""].map(|text| text.parse::<Timeline>().unwrap());
+    assert!(!accepts_removal(&known, &unknown));
+    assert!(accepts_removal(&unknown, &known) && accepts_removal(&unknown, &unknown));
+}
+
+#[test]
+fn only_the_step_that_left_the_members_timeline_counts() {
+    for timeline in ["", "a", "b,a@1", "c,a@1", "c", ",b@5+0,a@1"] {
+        assert_eq!(fence_at("voter", timeline), None, "{timeline}");
+    }
+    for (timeline, restore) in [
+        ("c,b@5,a@1", None),
+        ("d,c@7+0,b@5,a@1", None),
+        ("c,b@5+0,a@1", Some(TimelineId(0xc))),
+        ("d,c@7,b@5+0,a@1", Some(TimelineId(0xc))),
+    ] {
+        assert_eq!(fence_at("voter", timeline).map(|it| it.restore()), Some(restore), "{timeline}");
+        assert_eq!(fence_at("learner", timeline).is_some(), restore.is_none(), "{timeline}");
+        assert_eq!(fence_at("elsewhere", timeline), None, "{timeline}");
+    }
+}
+
+#[test]
+fn a_copy_that_only_listens_at_a_voters_url_does_not_fence() {
+    let (_, copy) = report("elsewhere", "c,b@5,a@1");
+    assert_eq!(record().examine(&[("voter".into(), copy)], None), None);
+}
+
+#[test]
+fn a_rejected_successor_does_not_fence_but_its_next_force_does() {
+    let (mut record, forced) = (record(), [report("voter", "c,b@5,a@1")]);
+    let fence = record.examine(&forced, None).unwrap();
+    record.set_fence(fence);
+    assert_eq!(record.unfence(), Some(TimelineId(0xc)));
+    assert_eq!(record.examine(&forced, None), None);
+    assert!(record.examine(&[report("voter", "d,c@6,b@5,a@1")], None).is_some());
+}
+
+#[test]
+fn a_restore_that_anyone_knows_to_coexist_neither_fences_nor_keeps_a_fence() {
+    for teller in 0..2 {
+        let mut reports = [report("voter", "d,c@7,b@5+0,a@1"), report("learner", "b,a@1")];
+        let mut record = record();
+        let fence = record.examine(&reports, None).unwrap();
+        record.set_fence(fence);
+        reports[teller].1.forks.coexisting.push(TimelineId(0xc));
+        assert_eq!(record.examine(&reports, None), None);
+        record.lift_if_coexisting();
+        assert_eq!(record.fence(), None);
+    }
+}
+
+#[test]
+fn a_peer_with_a_leader_postpones_only_the_fence_of_a_restore() {
+    let mut own_side = report("learner", "b,a@1");
+    own_side.1.has_leader = true;
+    let fence = |timeline| record().examine(&[report("voter", timeline), own_side.clone()], None);
+    assert!(fence("c,b@5+0,a@1").is_none() && fence("c,b@5,a@1").is_some());
+}
+
+#[test]
+fn the_fence_says_whether_the_member_has_writes_that_the_successor_lacks() {
+    for (timeline, revision, unapplied_writes, terms, expected) in [
+        ("c,b@5+0,a@1", 4, 1, (9, None), "has no writes"),
+        ("c,b@5+0,a@1", 6, 0, (9, None), "has 1 write that"),
+        ("c,b@5,a@1", 5, 0, (3, None), "has no writes"),
+        ("c,b@5,a@1", 7, 0, (4, Some(3)), "has 2 writes"),
+        ("c,b@5,a@1", 4, 4, (4, Some(3)), "has up to 3 writes"),
+        // A later leader has replaced the entry that the force has kept.
+        ("c,b@5,a@1", 5, 0, (4, Some(4)), "may have writes"),
+        ("c,b@5,a@1", 7, 0, (4, None), "has at least 2 writes"),
+    ] {
+        let mut successor = report("voter", timeline);
+        successor.1.forks.forced_after.push((TimelineId(0xb), 3, 20));
+        let mut fence = record().examine(&[successor], None).unwrap();
+        let (last_term, term_at_index) = (Term(terms.0), terms.1.map(Term));
+        fence.count_writes(DataExtent { revision, unapplied_writes, last_term, term_at_index });
+        assert!(fence.to_string().contains(expected), "{fence}");
+    }
+}

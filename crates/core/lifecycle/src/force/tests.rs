@@ -1,0 +1,53 @@
+//! The rows of the table.
+
+use alloc::vec;
+
+use super::ForceTiming::{AtOnce, IfAlone, Never};
+use super::*;
+
+/// A member with data and another voter. An earlier start has stored this text.
+fn facts(flag: Option<ForceFlag>, stored: Option<&str>) -> RecoveryFacts {
+    let mut timeline = TimelineRecord::default();
+    timeline.voters.push("other".into());
+    let force = ForceRecord { last_start: LastStart::parse(stored), used_ids: vec!["used".into()] };
+    let peer_urls = "own".into();
+    RecoveryFacts {
+        flag,
+        force,
+        timeline,
+        has_data: true,
+        peer_urls,
+        random: 2,
+        ..Default::default()
+    }
+}
+
+#[test]
+fn the_flag_and_the_last_start_decide_when_a_member_forces() {
+    let plain = || Some(ForceFlag::default());
+    let once = || ForceFlag { acts_once: true, ..ForceFlag::default() };
+    let with_id = |id: &str| Some(ForceFlag { id: Some(id.into()), ..once() });
+    let overridden = Some(ForceFlag { token: "t1".into(), ..once() });
+    for (flag, stored, timing, next) in [
+        (None, Some("t1 own"), Never, None),
+        (plain(), None, AtOnce, Some("t2 own")),
+        (plain(), Some("unfinished"), AtOnce, Some("t2 own")),
+        (plain(), Some("t1 own"), IfAlone, Some("t1 own")),
+        (Some(once()), Some("t1 own"), Never, Some("t1 own")),
+        (overridden, Some("t1 own"), AtOnce, Some("t2 own")),
+        (with_id("new"), None, AtOnce, Some("t2 own")),
+        (with_id("used"), None, Never, Some("t2 own")),
+    ] {
+        let (decided, record) = facts(flag.clone(), stored).decide(false).unwrap();
+        assert_eq!((decided, record.last_start.text().as_deref()), (timing, next), "{flag:?}");
+    }
+}
+
+#[test]
+fn an_interrupted_force_and_another_peer_url_are_refused() {
+    assert_eq!(facts(None, Some("unfinished")).decide(false), Err(ForceRefusal::Interrupted));
+    let mut moved = facts(Some(ForceFlag::default()), Some("t1 elsewhere"));
+    assert_eq!(moved.decide(false), Err(ForceRefusal::OtherPeerUrl("t1".into())));
+    moved.timeline.voters.clear();
+    assert_eq!(moved.decide(false).unwrap().0, AtOnce);
+}

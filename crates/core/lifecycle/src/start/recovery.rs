@@ -1,0 +1,209 @@
+//! The steps of a start that force a new cluster or fence the member. [`force`](crate::force) and
+//! [`fencing`](crate::fencing) have the rules.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+
+use recovery::TimelineId;
+
+use super::{Lifecycle, end};
+use crate::effect::{Cause, Effect, Next, StartRefusal};
+use crate::facts::MemberView;
+use crate::fencing::{DataExtent, TimelineRecord, TimelineReport, log_conflict};
+use crate::force::{ForcePlan, ForceRecord, ForceRefusal, ForceTiming, LastStart, RecoveryFacts};
+use crate::stop::StopReason;
+
+impl Lifecycle {
+    /// The machine of a member that can be forced or fenced. These facts decide
+    /// [`Flags::force_new`](crate::Flags::force_new).
+    #[must_use]
+    pub fn with_recovery(mut self, facts: RecoveryFacts) -> Self {
+        // A journal decides the history of its members.
+        if self.flags.has_journal {
+            return self;
+        }
+        let has_autopilot = self.flags.autopilot;
+        let (timing, next_record) = match facts.decide(has_autopilot) {
+            Ok(decided) => decided,
+            Err(refusal) => {
+                self.steps = [end(Some(StartRefusal::Force(refusal)), Next::Fail)].into();
+                return self;
+            }
+        };
+        self.flags.force_new = timing == ForceTiming::AtOnce;
+        self.flags.autopilot &= !self.flags.force_new;
+        self.recovery =
+            Some(ForcePlan { facts, timing, next_record, is_forcing: false, has_autopilot });
+        let steps = self.look_for_successors();
+        steps.into_iter().rev().for_each(|step| self.steps.push_front(step));
+        self
+    }
+
+    /// A member that is told to force looks too, because all members may share that flag.
+    fn look_for_successors(&mut self) -> Vec<Effect> {
+        let is_forced = self.flags.force_new;
+        let facts = &self.recovery().facts;
+        let record = facts.timeline.clone();
+        if !facts.has_log {
+            return self.check_quorum();
+        }
+        // Only the fence of a restore can end without an operator.
+        if record.fence().is_some_and(|fence| fence.restore().is_none()) {
+            return self.stay_out(record);
+        }
+        let mut urls = Vec::from_iter(record.member_urls().cloned());
+        if is_forced && record.timeline.is_unknown() {
+            urls.extend_from_slice(&facts.initial_peers);
+        }
+        vec![Effect::FindTimelines(urls)]
+    }
+
+    pub(super) fn timelines_found(
+        &mut self,
+        reports: &[(String, TimelineReport)],
+        restored: Option<(String, TimelineId)>,
+    ) -> Vec<Effect> {
+        let stored = self.recovery().facts.timeline.clone();
+        let mut record = stored.clone();
+        for (url, report) in reports.iter().filter(|(url, it)| record.conflicts_with(url, it)) {
+            log_conflict(&record.timeline, url, report);
+        }
+        let fence = record.examine(reports, restored);
+        record.lift_if_coexisting();
+        if let Some(fence) = fence.filter(|it| record.fence().is_none() || it.restore().is_none()) {
+            record.set_fence(fence);
+        }
+        let mut steps = Vec::new();
+        if record != stored {
+            steps.push(Effect::SaveTimeline(Box::new(record.clone())));
+        }
+        // A restore replaces the data directory, which then cannot show that the flag is left over.
+        let recovered =
+            reports.iter().find(|(_, it)| it.has_leader && !it.timeline.ancestors.is_empty());
+        let recovered = recovered.filter(|_| self.flags.force_new && record.timeline.is_unknown());
+        steps.extend(match recovered {
+            _ if record.fence().is_some() => self.stay_out(record),
+            Some((url, _)) => self.refuse_force(format!(
+                "a restored or forced cluster works at {url}; omit --force-new-cluster, or stop \
+                 that cluster first"
+            )),
+            None => {
+                self.recovery().facts.timeline = record;
+                self.check_quorum()
+            }
+        });
+        steps
+    }
+
+    fn check_quorum(&mut self) -> Vec<Effect> {
+        let must_ask = self.flags.force_new && self.recovery().has_autopilot;
+        Vec::from_iter(must_ask.then_some(Effect::CheckQuorumLost))
+    }
+
+    /// Uses up a flag that is refused because the cluster works. Otherwise a supervisor would
+    /// restart the member until the next outage, and its stale data would replace the cluster's.
+    pub(super) fn refuse_force(&mut self, why: String) -> Vec<Effect> {
+        let ForcePlan { facts, next_record, .. } = &*self.recovery();
+        let refuse =
+            |why| end(Some(StartRefusal::Force(ForceRefusal::ClusterWorks(why))), Next::Fail);
+        let LastStart::WithFlag { token, .. } = &next_record.last_start else {
+            return vec![refuse(why)];
+        };
+        if facts.force.last_start == LastStart::Unfinished {
+            return vec![refuse(why)];
+        }
+        let later = if facts.flag.as_ref().is_some_and(|flag| flag.acts_once) {
+            format!("later starts ignore it without --force-new-cluster-again={token}")
+        } else {
+            "later starts force only if no voter on this member's timeline responds".into()
+        };
+        vec![Effect::SaveForce(next_record.clone()), refuse(format!("{why}; {later}"))]
+    }
+
+    /// Ends a fenced member. Its data is measured once, for this message and all later ones.
+    fn stay_out(&mut self, record: TimelineRecord) -> Vec<Effect> {
+        let fence = record.fence().expect("the member is fenced").clone();
+        self.recovery().facts.timeline = record;
+        vec![match fence.index_to_measure() {
+            Some(index) => Effect::MeasureData(index),
+            None => end(Some(StartRefusal::Fenced(Box::new(fence))), Next::Fail),
+        }]
+    }
+
+    pub(super) fn measured(&mut self, extent: Option<DataExtent>) -> Vec<Effect> {
+        let mut record = self.recovery().facts.timeline.clone();
+        let mut fence = record.fence().expect("only a fenced member is measured").clone();
+        extent.into_iter().for_each(|extent| fence.count_writes(extent));
+        record.set_fence(fence.clone());
+        let refusal = StartRefusal::Fenced(Box::new(fence));
+        vec![Effect::SaveTimeline(Box::new(record)), end(Some(refusal), Next::Fail)]
+    }
+
+    /// The steps that run a member with data.
+    pub(super) fn restart(&mut self, distrusts: bool) -> Vec<Effect> {
+        let forces = self.flags.force_new;
+        let run = Effect::Run { peers: Vec::new(), is_restarted: true, distrusts, forces };
+        let Some(recovery) = self.recovery.as_mut().filter(|_| forces) else { return vec![run] };
+        recovery.is_forcing = true;
+        let used_ids = recovery.facts.force.used_ids.clone();
+        vec![Effect::SaveForce(ForceRecord { last_start: LastStart::Unfinished, used_ids }), run]
+    }
+
+    /// The steps that record the flag of a member that has begun to run.
+    pub(super) fn record_start(&mut self, view: &MemberView) -> Vec<Effect> {
+        let Some(recovery) = self.recovery.as_mut().filter(|_| !self.flags.has_volatile_log) else {
+            return Vec::new();
+        };
+        let save = Effect::SaveForce(recovery.next_record.clone());
+        let (true, Some(log)) = (core::mem::take(&mut recovery.is_forcing), self.log) else {
+            return vec![save];
+        };
+        let mut record = recovery.facts.timeline.clone();
+        record.update(view, recovery.facts.restore_sites);
+        // The log of an interrupted force may end with entries that the old cluster never had.
+        if recovery.facts.force.last_start != LastStart::Unfinished {
+            record.note_force(log.last);
+        }
+        vec![Effect::FinishForce(Box::new(record)), save, Effect::LogForce(log.hard_state.commit)]
+    }
+
+    pub(super) fn start_monitor(&self) -> Option<Effect> {
+        self.recovery.as_ref().map(|recovery| Effect::StartMonitor(recovery.timing))
+    }
+
+    /// The last steps of a member that its monitor has stopped.
+    pub(super) fn stopped_by_monitor(&mut self, cause: &Cause) -> Option<Vec<Effect>> {
+        match cause {
+            Cause::Stopped(StopReason::Fenced(record)) => {
+                Some(self.stay_out(TimelineRecord::clone(record)))
+            }
+            // Without a token, the flag is new to the next start. Without the flag, that start is
+            // an ordinary one, because nothing else has changed.
+            Cause::Stopped(StopReason::ForceDue) => {
+                let used_ids = self.recovery().next_record.used_ids.clone();
+                let record = ForceRecord { last_start: LastStart::WithoutFlag, used_ids };
+                Some(vec![Effect::SaveForce(record), end(None, Next::Force)])
+            }
+            _ => None,
+        }
+    }
+
+    /// Takes back the mark of an unfinished force, if the failure has left no force half done.
+    pub(super) fn undo_force(&mut self, cause: &Cause) -> Option<Effect> {
+        let recovery = self.recovery.as_mut()?;
+        let is_refused = matches!(
+            cause,
+            Cause::Stopped(
+                StopReason::Unfit(_) | StopReason::LogAndEngineMismatch(_) | StopReason::Removed
+            )
+        );
+        let was_forcing = core::mem::take(&mut recovery.is_forcing);
+        (was_forcing && is_refused).then(|| Effect::SaveForce(recovery.facts.force.clone()))
+    }
+
+    fn recovery(&mut self) -> &mut ForcePlan {
+        self.recovery.as_mut().expect("only a member with recovery facts takes this step")
+    }
+}

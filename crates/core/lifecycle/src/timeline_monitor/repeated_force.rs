@@ -1,0 +1,81 @@
+//! The wait of a repeated `--force-new-cluster` for the other voters.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use state::Member;
+use tracing::warn;
+use units::NodeId;
+
+use super::peers::{Observation, Probe};
+use crate::fencing::TimelineRecord;
+use crate::force::WAIT;
+
+/// What a repeated flag does at present.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ForceProgress {
+    Waiting,
+    Ignored,
+    Due,
+}
+
+/// The peers that the member had when it started. A voter that an operator adds during the wait
+/// may not run yet, and must not be removed again.
+#[derive(Debug)]
+pub(super) struct RepeatedForce {
+    /// The members in its first state.
+    first_members: Option<BTreeSet<NodeId>>,
+    /// The voters in its record, which may be ahead of that state.
+    recorded_urls: Vec<String>,
+    responded: BTreeSet<NodeId>,
+}
+
+impl RepeatedForce {
+    pub(super) fn new(record: &TimelineRecord) -> Self {
+        Self {
+            first_members: None,
+            recorded_urls: record.voters.clone(),
+            responded: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn progress(
+        &mut self,
+        now: Duration,
+        observed: &Observation,
+        pings: &BTreeMap<NodeId, Probe<bool>>,
+    ) -> ForceProgress {
+        let members = &observed.view.members.current;
+        let first = self.first_members.get_or_insert_with(|| members.keys().copied().collect());
+        let responding = pings.iter().filter(|(_, it)| it.result() == Some(&true));
+        self.responded.extend(responding.map(|(peer, _)| *peer).chain(observed.leader));
+        let mut voters = observed.view.others();
+        voters.retain(|member| !member.is_learner);
+        let is_new = |voter: &Member| {
+            !first.contains(&NodeId(voter.id))
+                && !voter.peer_urls.iter().any(|url| self.recorded_urls.contains(url))
+        };
+        // A paused process must ask once more, so the last ping begins after the wait.
+        let is_silent = |voter: &Member| {
+            pings.get(&NodeId(voter.id)).is_some_and(|ping| ping.since(WAIT).is_some())
+        };
+        let reason = if voters.iter().any(|voter| self.responded.contains(&NodeId(voter.id))) {
+            "another voter responds"
+        } else if now < WAIT {
+            return ForceProgress::Waiting;
+        } else if voters.is_empty() {
+            "this member is the only voter"
+        } else if observed.leader.is_some() || voters.iter().any(is_new) {
+            "this member has had a quorum"
+        } else if voters.iter().all(is_silent) {
+            warn!("no other voter has responded, so --force-new-cluster acts again");
+            return ForceProgress::Due;
+        } else {
+            return ForceProgress::Waiting;
+        };
+        warn!("reason" = reason, "ignoring --force-new-cluster; remove the flag");
+        ForceProgress::Ignored
+    }
+}

@@ -1,0 +1,120 @@
+//! Orders of events that the simulator's model lacks, because its requests take no time.
+
+use alloc::string::ToString;
+use alloc::sync::Arc;
+use alloc::vec;
+
+use raftlog::Identity;
+use state::{Member, Members};
+use units::{ClusterId, Position};
+
+use super::*;
+use crate::facts::MemberView;
+
+fn monitor(force: ForceTiming) -> TimelineMonitor {
+    let (election_timeout, restore_sites) = (Duration::from_secs(1), RestoreSites::Voters);
+    let config = MonitorConfig { election_timeout, has_autopilot: false, restore_sites, force };
+    TimelineMonitor::new(config, TimelineRecord::default())
+}
+
+/// Member 1 on the timeline `a`, without a connection to these other voters.
+fn observed(others: &[u64], leader: Option<u64>) -> Event {
+    let member = |id: &u64| {
+        let (name, client_urls, peer_urls) = (String::new(), Vec::new(), vec![id.to_string()]);
+        (NodeId(*id), Member { id: *id, peer_urls, is_learner: false, name, client_urls })
+    };
+    let current = [1].iter().chain(others).map(member).collect();
+    let view = MemberView {
+        identity: Identity { node: NodeId(1), cluster: ClusterId(1) },
+        members: Arc::new(Members { current, ..Members::default() }),
+        applied: Position::default(),
+        last: Position::default(),
+        timeline: Arc::new("a".parse().unwrap()),
+        is_open: false,
+        is_undecided: false,
+        has_users: false,
+        has_leader: leader.is_some(),
+        has_joined: false,
+        unconnected: others.iter().copied().map(NodeId).collect(),
+        outdated_etcd: None,
+        journal_fault: None,
+    };
+    Event::Observed(Box::new(Observation {
+        view,
+        leader: leader.map(NodeId),
+        machine_urls: vec![],
+    }))
+}
+
+fn dialed(timeline: &str) -> Event {
+    let (timeline, peer_urls) = (timeline.parse().unwrap(), vec!["2".into()]);
+    Event::Dialed("2".into(), Some(TimelineReport { timeline, peer_urls, ..Default::default() }))
+}
+
+/// The second of the first event that ends the member, and its last effect.
+fn end(force: ForceTiming, events: Vec<(u64, Event)>) -> Option<(u64, Effect)> {
+    let mut monitor = monitor(force);
+    events.into_iter().find_map(|(second, event)| {
+        let last = monitor.handle(Duration::from_secs(second), event).pop();
+        last.filter(|it| matches!(it, Effect::Stop(_) | Effect::AcceptRemoval))
+            .map(|it| (second, it))
+    })
+}
+
+#[test]
+fn a_forced_successor_stops_a_leader_although_another_dial_has_not_ended() {
+    let events = vec![(0, observed(&[2, 3], Some(1))), (0, dialed("b,a@5"))];
+    assert!(matches!(
+        end(ForceTiming::Never, events),
+        Some((0, Effect::Stop(StopReason::Fenced(_))))
+    ));
+}
+
+#[test]
+fn a_restore_coexists_only_if_a_quorum_confirms_a_read_after_the_report() {
+    for has_quorum in [true, false] {
+        let mut events = vec![
+            (0, observed(&[2, 3], Some(1))),
+            (0, dialed("b,a@5+0")),
+            (0, Event::QuorumChecked(has_quorum)),
+        ];
+        events.extend(
+            (1..20).flat_map(|at| [(at, observed(&[2, 3], None)), (at, dialed("b,a@5+0"))]),
+        );
+        assert_eq!(end(ForceTiming::Never, events).map(|it| it.0), (!has_quorum).then_some(7));
+    }
+}
+
+#[test]
+fn a_paused_member_asks_again_before_it_forces() {
+    let silence = || Event::Pinged(NodeId(2), false);
+    let paused = || vec![(0, observed(&[2], None)), (30, silence())];
+    let then = |event| end(ForceTiming::IfAlone, [paused(), vec![(31, event)]].concat());
+    assert_eq!(then(silence()), Some((31, Effect::Stop(StopReason::ForceDue))));
+    assert_eq!(then(Event::Pinged(NodeId(2), true)), None);
+}
+
+#[test]
+fn a_voter_that_is_added_during_the_wait_is_not_removed() {
+    let mut events = vec![(0, observed(&[], Some(1)))];
+    events.extend(
+        (1..20).flat_map(|at| [(at, observed(&[2], None)), (at, Event::Pinged(NodeId(2), false))]),
+    );
+    assert_eq!(end(ForceTiming::IfAlone, events), None);
+}
+
+#[test]
+fn a_removal_needs_a_peer_on_the_same_timeline_or_a_lost_quorum() {
+    let claimed = |result: Event, has_quorum| {
+        let claim = Event::RemovalClaimed([NodeId(2)].into());
+        let mut events = vec![(0, observed(&[2], Some(1))), (0, claim), (0, result)];
+        let rounds = |at| [(at, observed(&[2], Some(1))), (at, Event::QuorumChecked(has_quorum))];
+        events.extend((1..20).flat_map(rounds));
+        end(ForceTiming::Never, events)
+    };
+    let silence = || Event::Dialed("2".into(), None);
+    assert_eq!(claimed(dialed("a"), true), Some((0, Effect::AcceptRemoval)));
+    assert_eq!(claimed(dialed("c"), false), None);
+    assert_eq!(claimed(silence(), true), None);
+    assert_eq!(claimed(silence(), false), Some((6, Effect::AcceptRemoval)));
+}

@@ -1,0 +1,45 @@
+//! Measures how far the data of a member reaches, without changing it.
+
+use lifecycle::fencing::DataExtent;
+use raftlog::{LogReader, ReadError};
+use state::{Operation, Published, is_read_only};
+use units::{Entry, EntryKind, Index};
+
+/// How many bytes of entries are read at once. This limits the memory.
+const READ_BYTES_MAX: usize = 4 << 20;
+
+/// The extent of a state and the log that continues it, with the term of the entry at `index`.
+///
+/// # Errors
+///
+/// When the log lacks the entries after the state, or cannot be read.
+pub fn data_extent(
+    state: &Published,
+    log: &dyn LogReader,
+    index: Index,
+) -> Result<DataExtent, ReadError> {
+    let (first, end) = log.bounds();
+    let (mut last, mut unapplied_writes) = (state.applied, 0);
+    while last.index < end {
+        for entry in log.read(last.index.next(), end, READ_BYTES_MAX)? {
+            unapplied_writes += u64::from(can_change_keys(&entry));
+            (last.term, last.index) = (entry.term, entry.index);
+        }
+    }
+    let held = if (first..=end).contains(&index) { log.read(index, index, 0)? } else { Vec::new() };
+    Ok(DataExtent {
+        revision: state.snapshot.revision().0,
+        unapplied_writes,
+        last_term: last.term,
+        term_at_index: held.first().map(|entry| entry.term),
+    })
+}
+
+fn can_change_keys(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Normal
+        && state::decode(entry.data.clone()).is_ok_and(|command| match Operation::of(&command) {
+            Operation::Put(_) | Operation::DeleteRange(_) | Operation::Revoke(_) => true,
+            Operation::Txn(txn) => !is_read_only(txn),
+            _ => false,
+        })
+}

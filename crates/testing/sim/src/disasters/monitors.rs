@@ -1,0 +1,203 @@
+//! Carries out the effects of each member's `TimelineMonitor`, and checks who is fenced.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use lifecycle::StopReason;
+use lifecycle::fencing::{TimelineRecord, TimelineReport};
+use lifecycle::force::WAIT;
+use lifecycle::timeline_monitor::{Effect, Event, Observation};
+use recovery::ForkCause;
+use units::NodeId;
+
+use super::{CLUSTER, DisasterRun, MACHINES, PRODUCTION};
+use crate::violation::{Violation, ensure};
+
+impl DisasterRun<'_> {
+    /// Lets a tick pass. All requests of the monitor end within it.
+    pub(super) fn monitor(&mut self, at: usize) -> Result<(), Violation> {
+        let own = self.disk(at);
+        let has_removed = |peer: &usize| {
+            let other = self.reaches(at, *peer).then(|| self.disk(*peer));
+            other.is_some_and(|it| it.removed.contains(&at) && it.history != own.history)
+        };
+        let claimants =
+            Vec::from_iter(own.voters.iter().copied().filter(|it| own.was_led && has_removed(it)));
+        let has_company = own.voters.iter().any(|peer| *peer != at && self.responds(at, *peer));
+        self.process_mut(at).must_force_if_alone &= !has_company;
+
+        let mut dialed = self.handle(at, self.observe(at))?;
+        if !claimants.is_empty() && self.hosts[at].process.is_some() {
+            let peers = claimants.iter().map(|peer| NodeId(*peer as u64)).collect();
+            dialed.extend(self.handle(at, Event::RemovalClaimed(peers))?);
+        }
+        let Some(process) = &self.hosts[at].process else { return Ok(()) };
+        ensure!(
+            !process.must_force_if_alone || self.now - process.began < WAIT.as_secs(),
+            "machine {at} is alone, and ignores the force flag"
+        );
+        for peer in claimants {
+            let is_ended = self.successor_at(at, peer) == Some(ForkCause::Forced);
+            ensure!(!is_ended, "machine {at} keeps serving next to the forced machine {peer}");
+        }
+        dialed.into_iter().try_for_each(|peer| self.note_survival(at, peer))
+    }
+
+    /// The report at a peer URL.
+    pub(super) fn report_at(&self, from: usize, url: &str) -> Option<TimelineReport> {
+        let peer = url.parse().ok().filter(|peer| self.reaches(from, *peer))?;
+        let other = self.disk(peer);
+        Some(TimelineReport {
+            cluster: CLUSTER,
+            timeline: other.timeline.clone(),
+            revision: other.revision(),
+            has_leader: self.quorum_of(peer).is_some(),
+            peer_urls: vec![url.into()],
+            forks: other.record.forks.clone(),
+        })
+    }
+
+    /// How the history of a reachable peer has left that of the member, unless an operator has
+    /// rejected it.
+    pub(super) fn successor_at(&self, at: usize, peer: usize) -> Option<ForkCause> {
+        let (own, other) = (self.disk(at), self.reaches(at, peer).then(|| self.disk(peer))?);
+        let counts = own.was_led && other.was_led && !own.rejected.contains(&other.history);
+        other.forks.iter().find(|(parent, _)| counts && *parent == own.history).map(|fork| fork.1)
+    }
+
+    /// Stores a record, and checks the fence that it adds.
+    pub(super) fn save_record(
+        &mut self,
+        at: usize,
+        record: TimelineRecord,
+    ) -> Result<(), Violation> {
+        let own = self.disk(at);
+        if let Some(fence) = record.fence().filter(|_| own.record.fence().is_none()) {
+            let peer = fence.url().parse().expect("a URL is a machine's number");
+            ensure!(peer < PRODUCTION, "the copy on machine {peer} fences machine {at}");
+            // The record of a member that has crashed may be behind its data.
+            let cause = self.successor_at(at, peer);
+            ensure!(
+                cause.is_some() || record.timeline != own.timeline,
+                "machine {peer} wrongly fences {at}"
+            );
+            let pair = (own.history, self.disk(peer).history);
+            let is_known = [at, peer].iter().any(|it| self.disk(*it).survived.contains(&pair));
+            ensure!(!is_known, "the restore on machine {peer} ends the working cluster of {at}");
+            self.tally.note("disaster: fenced");
+            let disk = self.disk_mut(at);
+            (disk.must_stay_out, disk.fenced_by) = (cause == Some(ForkCause::Forced), pair.1);
+        }
+        self.disk_mut(at).record = record;
+        Ok(())
+    }
+
+    fn observe(&self, at: usize) -> Event {
+        let leader = self.quorum_of(at).map(|group| NodeId(group[0] as u64));
+        Event::Observed(Box::new(Observation {
+            view: self.view(at),
+            leader,
+            machine_urls: Vec::new(),
+        }))
+    }
+
+    /// Handles an event, and all that follow from it. Returns the machines that were dialed.
+    fn handle(&mut self, at: usize, event: Event) -> Result<Vec<usize>, Violation> {
+        let (mut events, mut dialed) = (VecDeque::from([event]), Vec::new());
+        while let Some(event) = events.pop_front() {
+            let now = self.now;
+            let Some(process) = &mut self.hosts[at].process else { break };
+            for effect in process.monitor.handle(Duration::from_secs(now - process.began), event) {
+                if let Effect::Dial(url) = &effect {
+                    dialed.extend(url.parse::<usize>());
+                }
+                events.extend(self.monitor_effect(at, effect)?);
+            }
+        }
+        Ok(dialed)
+    }
+
+    fn monitor_effect(&mut self, at: usize, effect: Effect) -> Result<Option<Event>, Violation> {
+        match effect {
+            Effect::Ping(peer) => {
+                return Ok(Some(Event::Pinged(peer, self.responds(at, peer.0 as usize))));
+            }
+            Effect::Dial(url) => {
+                let report = self.report_at(at, &url);
+                return Ok(Some(Event::Dialed(url, report)));
+            }
+            Effect::CheckQuorum => {
+                return Ok(Some(Event::QuorumChecked(self.quorum_of(at).is_some())));
+            }
+            Effect::Announce(url) => {
+                let peer = url.parse().expect("a URL is a machine's number");
+                if let Some(report) =
+                    self.report_at(peer, &at.to_string()).filter(|_| self.reaches(at, peer))
+                {
+                    self.handle(peer, self.observe(peer))?;
+                    self.handle(peer, Event::Announced(report))?;
+                }
+            }
+            Effect::Save(record) => self.save_record(at, *record)?,
+            Effect::ShowConflicts(conflicts) => {
+                self.process_mut(at).conflicts =
+                    conflicts.into_iter().map(|(url, _)| url).collect();
+            }
+            Effect::AcceptRemoval => ensure!(false, "another history removes machine {at}"),
+            Effect::Stop(reason) => {
+                let process = self.hosts[at].process.take().expect("the member runs");
+                if reason == StopReason::ForceDue {
+                    let is_alone =
+                        !self.disk(at).voters.iter().any(|peer| self.responds(at, *peer));
+                    let has_waited = self.now - process.began >= WAIT.as_secs();
+                    ensure!(is_alone && has_waited, "machine {at} forces next to a voter");
+                    self.tally.note("disaster: forced again");
+                }
+                self.conclude(at, process.lifecycle, reason)?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Notes that a member with a quorum has seen a restore, and checks that both sides report it.
+    fn note_survival(&mut self, at: usize, peer: usize) -> Result<(), Violation> {
+        let is_restore = self.successor_at(at, peer).is_some_and(|it| it != ForkCause::Forced);
+        if !is_restore || self.quorum_of(at).is_none() {
+            return Ok(());
+        }
+        let pair = (self.disk(at).history, self.disk(peer).history);
+        self.survivors.insert(pair.0);
+        self.tally.note("disaster: restore survived");
+        for (side, other) in [(at, peer), (peer, at)] {
+            self.disk_mut(side).survived.insert(pair);
+            let is_shown = self.process_mut(side).conflicts.contains(&other.to_string());
+            ensure!(is_shown, "machine {side} does not report the other history at {other}");
+        }
+        Ok(())
+    }
+
+    /// Checks that the rules call two serving histories a conflict.
+    pub(super) fn check_conflicts(&mut self, at: usize) -> Result<(), Violation> {
+        for peer in (0..MACHINES).filter(|peer| *peer != at) {
+            let (own, url) = (self.disk(at), peer.to_string());
+            let Some(report) = self.report_at(at, &url) else { continue };
+            let other = self.disk(peer);
+            let is_split = own.was_led && other.was_led && own.history != other.history;
+            if is_split
+                && report.has_leader
+                && self.quorum_of(at).is_some()
+                && own.voters.contains(&peer)
+            {
+                let is_reported = own.record.conflicts_with(&url, &report);
+                ensure!(is_reported, "machine {at} does not report the other history at {peer}");
+                self.tally.note("disaster: split reported");
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a peer RPC gets a response.
+    fn responds(&self, from: usize, to: usize) -> bool {
+        self.reaches(from, to) && self.accepts(to, from)
+    }
+}

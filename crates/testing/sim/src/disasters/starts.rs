@@ -1,0 +1,251 @@
+//! Carries out the effects of [`Lifecycle`] on the model's disks, as `member` does with files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lifecycle::force::{ForceFlag, ForceTiming, RecoveryFacts};
+use lifecycle::timeline_monitor::{MonitorConfig, TimelineMonitor};
+use lifecycle::{Cause, Contents, Directory, Effect, Event, Flags, Lifecycle, LogSummary};
+use lifecycle::{MemberView, Next, StartRefusal, StopReason};
+use raftlog::Identity;
+use recovery::{ForkCause, TimelineId};
+use state::{Member, Members};
+use units::{ClusterId, HardState, Index, NodeId, Position, Term};
+
+use super::{CLUSTER, DisasterRun, MACHINES, MemberProcess, PRODUCTION};
+use crate::violation::{Violation, ensure};
+
+/// The probability that the power fails before an effect of a start.
+const CRASH_PERMILLE: u64 = 10;
+
+/// The end of each log. The model has no terms.
+const LAST: Position = Position { term: Term(2), index: Index(9) };
+
+impl DisasterRun<'_> {
+    pub(super) fn start(&mut self, at: usize) -> Result<(), Violation> {
+        let flags = Flags { autopilot: self.has_autopilot, ..Flags::default() };
+        let mut lifecycle = Lifecycle::new(flags).with_recovery(self.recovery_facts(at));
+        let (had_data, mut event) = (self.hosts[at].disk.is_some(), Event::Done);
+        loop {
+            let effect = lifecycle.next(event);
+            // The model's empty members receive all data at once, which no real member does.
+            if had_data && self.random.permille(CRASH_PERMILLE) {
+                return Ok(());
+            }
+            event = match effect {
+                Effect::StartMonitor(force) => {
+                    self.run(at, lifecycle, force);
+                    self.process_mut(at).must_force_if_alone &= had_data;
+                    return Ok(());
+                }
+                effect => match self.carry_out(at, effect)? {
+                    Some(event) => event,
+                    None => return Ok(()),
+                },
+            };
+        }
+    }
+
+    /// Ends a member that its monitor has stopped.
+    pub(super) fn conclude(
+        &mut self,
+        at: usize,
+        mut lifecycle: Lifecycle,
+        reason: StopReason,
+    ) -> Result<(), Violation> {
+        let mut event = Some(Event::Failed(Cause::Stopped(reason)));
+        while let Some(last) = event {
+            event = self.carry_out(at, lifecycle.next(last))?;
+        }
+        Ok(())
+    }
+
+    /// What the member knows about itself and its peers.
+    pub(super) fn view(&self, at: usize) -> MemberView {
+        let disk = self.disk(at);
+        let member = |id: &usize| {
+            let (name, client_urls, peer_urls) = (String::new(), Vec::new(), vec![id.to_string()]);
+            (
+                NodeId(*id as u64),
+                Member { id: *id as u64, peer_urls, is_learner: false, name, client_urls },
+            )
+        };
+        let members =
+            Members { current: disk.voters.iter().map(member).collect(), ..Members::default() };
+        let is_connected =
+            |peer: &usize| self.reaches(at, *peer) && !self.disk(*peer).removed.contains(&at);
+        let unconnected = disk.voters.iter().filter(|peer| !is_connected(peer));
+        MemberView {
+            identity: identity(at),
+            members: Arc::new(members),
+            applied: LAST,
+            last: LAST,
+            timeline: Arc::new(disk.timeline.clone()),
+            is_open: false,
+            is_undecided: false,
+            has_users: false,
+            has_leader: self.quorum_of(at).is_some(),
+            has_joined: false,
+            unconnected: unconnected.map(|peer| NodeId(*peer as u64)).collect(),
+            outdated_etcd: None,
+            journal_fault: None,
+        }
+    }
+
+    fn recovery_facts(&mut self, at: usize) -> RecoveryFacts {
+        let host = &mut self.hosts[at];
+        if let Some(disk) = &mut host.disk {
+            disk.record = disk.record.clone().reloaded();
+        }
+        let flag = ForceFlag { acts_once: self.has_autopilot, ..ForceFlag::default() };
+        let (has_data, disk) = (host.disk.is_some(), host.disk.clone().unwrap_or_default());
+        let initial_peers = (0..PRODUCTION).filter(|peer| at < PRODUCTION && *peer != at);
+        RecoveryFacts {
+            flag: host.has_force_flag.then_some(flag),
+            force: disk.force,
+            timeline: disk.record,
+            has_data,
+            has_log: has_data,
+            peer_urls: at.to_string(),
+            initial_peers: initial_peers.map(|peer| peer.to_string()).collect(),
+            random: self.random.next() as u32,
+            ..RecoveryFacts::default()
+        }
+    }
+
+    /// Returns the effect's result; `None` if the process ends.
+    fn carry_out(&mut self, at: usize, effect: Effect) -> Result<Option<Event>, Violation> {
+        Ok(Some(match effect {
+            Effect::FindTimelines(urls) => {
+                let report = |url: String| self.report_at(at, &url).map(|report| (url, report));
+                Event::TimelinesFound {
+                    reports: urls.into_iter().filter_map(report).collect(),
+                    restored: None,
+                }
+            }
+            Effect::CheckQuorumLost => {
+                let works = |peer| {
+                    at < PRODUCTION && self.reaches(at, peer) && self.quorum_of(peer).is_some()
+                };
+                Event::QuorumChecked(if (0..PRODUCTION).any(works) {
+                    Err("it works".into())
+                } else {
+                    Ok(())
+                })
+            }
+            Effect::Inspect => {
+                let has_data = self.hosts[at].disk.is_some();
+                Event::Inspected(Directory::Own(Contents {
+                    has_engine: has_data,
+                    has_log: has_data,
+                    note: None,
+                }))
+            }
+            Effect::Open => Event::Opened(log_summary(at)),
+            Effect::Discover | Effect::FindCluster(_) => {
+                let bootstraps = self.has_autopilot && effect == Effect::Discover;
+                ensure!(!bootstraps, "empty machine {at} is forced, and serves an empty store");
+                self.join(at);
+                return Ok(self.hosts[at]
+                    .disk
+                    .is_some()
+                    .then(|| Event::Running(Box::new(self.view(at)))));
+            }
+            Effect::Run { forces, .. } => {
+                self.check_start(at)?;
+                if forces {
+                    self.force(at)?;
+                }
+                Event::Running(Box::new(self.view(at)))
+            }
+            Effect::MeasureData(_) => Event::Measured(None),
+            Effect::SaveTimeline(record) | Effect::FinishForce(record) => {
+                self.save_record(at, *record)?;
+                Event::Done
+            }
+            Effect::SaveForce(record) => {
+                self.disk_mut(at).force = record;
+                Event::Done
+            }
+            Effect::LogForce(_) | Effect::ServePeers => Event::Done,
+            Effect::End { refusal, next } => {
+                let is_fenced = matches!(refusal, Some(StartRefusal::Fenced(_)));
+                ensure!(
+                    !is_fenced || self.disk(at).record.fence().is_some(),
+                    "the fence of {at} is not stored"
+                );
+                self.hosts[at].is_force_wanted |= next == Next::Force;
+                return Ok(None);
+            }
+            effect => unreachable!("no start in this model has {effect:?}"),
+        }))
+    }
+
+    /// A member that was down during a force or a restore stays out when it returns.
+    fn check_start(&self, at: usize) -> Result<(), Violation> {
+        let own = self.disk(at);
+        ensure!(!own.must_stay_out, "machine {at} starts despite its successor");
+        let is_led = |peer| {
+            self.reaches(at, peer)
+                && self.disk(peer).history == own.history
+                && self.quorum_of(peer).is_some()
+        };
+        let may_coexist = self.survivors.contains(&own.history) || (0..MACHINES).any(is_led);
+        for peer in (0..MACHINES).filter(|peer| own.record.voters.contains(&peer.to_string())) {
+            let cause = self.successor_at(at, peer).filter(|_| own.record.timeline == own.timeline);
+            ensure!(
+                cause.is_none_or(|cause| cause != ForkCause::Forced && may_coexist),
+                "machine {at} starts next to its successor on machine {peer}"
+            );
+        }
+        Ok(())
+    }
+
+    fn force(&mut self, at: usize) -> Result<(), Violation> {
+        ensure!(
+            self.hosts[at].is_force_wanted,
+            "machine {at} removes its peers without being asked to"
+        );
+        self.tally.note("disaster: forced");
+        let (history, disk) = (self.random.next(), self.disk_mut(at));
+        disk.forks.extend(disk.was_led.then_some((disk.history, ForkCause::Forced)));
+        let timeline = disk.timeline.fork(disk.revision(), ForkCause::Forced);
+        (disk.history, disk.timeline) = (history, timeline.or_id(TimelineId(history)));
+        disk.removed.extend(std::mem::replace(&mut disk.voters, [at].into()));
+        disk.removed.remove(&at);
+        disk.was_led = true;
+        Ok(())
+    }
+
+    fn run(&mut self, at: usize, lifecycle: Lifecycle, force: ForceTiming) {
+        let config = MonitorConfig {
+            election_timeout: Duration::from_secs(1),
+            has_autopilot: self.has_autopilot,
+            restore_sites: Default::default(),
+            force,
+        };
+        let (host, has_peers) = (&self.hosts[at], self.disk(at).voters.len() > 1);
+        let process = MemberProcess {
+            run: self.random.next(),
+            backup_timer: Default::default(),
+            began: self.now,
+            must_force_if_alone: host.has_force_flag
+                && !self.has_autopilot
+                && has_peers
+                && !host.is_force_wanted,
+            conflicts: Vec::new(),
+            monitor: TimelineMonitor::new(config, self.disk(at).record.clone()),
+            lifecycle,
+        };
+        (self.hosts[at].process, self.hosts[at].is_force_wanted) = (Some(process), false);
+    }
+}
+
+fn identity(at: usize) -> Identity {
+    Identity { node: NodeId(at as u64), cluster: ClusterId(CLUSTER) }
+}
+
+fn log_summary(at: usize) -> LogSummary {
+    let hard_state = HardState { term: LAST.term, vote: None, commit: LAST.index };
+    LogSummary { identity: identity(at), start: Position::default(), last: LAST, hard_state }
+}
