@@ -19,6 +19,7 @@ jobs:
           - default
           - ci
           - blackbox
+          - runbooks
           - upgrades
           - differential
           - ecosystem

@@ -59,6 +59,7 @@ mod remedies;
 mod renewals;
 mod repair;
 mod replicas;
+mod runbooks;
 mod salvage;
 mod secured;
 mod settings;

@@ -54,6 +54,9 @@ const CHAOS: &[&str] = &["cgroups::", "chaos::", "disk_full::", "floods::", "pow
 /// Black-box tests that run earlier releases. Building those takes minutes each.
 const UPGRADES: &[&str] = &["^upgrade::", "older_members", "release_0_1_", "the_last_release"];
 
+/// Black-box tests that compare disaster recovery with etcd's.
+const RUNBOOKS: &[&str] = &["^runbooks::"];
+
 /// Container tests of what a release ships.
 const PACKAGING: &[&str] = &["compose::", "dockerfile::", "packages::"];
 
@@ -62,7 +65,7 @@ const OPTIONAL: &[&str] = &["_fjall", "_redb", "_rocksdb", "_sled", "over_quic",
 
 /// Black-box tests of the docs, rollbacks, the audit log, and compatibility with releases.
 const CI_BLACKBOX: &[&str] =
-    &["audit::", "docs::", "inspect::rollback", "released::", "release_0_1_3"];
+    &["audit::", "docs::", "inspect::rollback", "released::", "release_0_1_4"];
 
 /// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
 const NOT_IN_CI: &[&str] = &["a_journal", "an_open_cluster", "equal_states"];
@@ -93,7 +96,7 @@ pub(crate) const SUITES: &[Suite] = &[
         tools: "docs etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 openssl pgbouncer postgresql",
         steps: &[integration(
             "blackbox",
-            Except(&[COMPONENTS, ECOSYSTEM, CHAOS, UPGRADES]),
+            Except(&[COMPONENTS, ECOSYSTEM, CHAOS, UPGRADES, RUNBOOKS]),
             Release,
             Parallel,
         )],
@@ -106,6 +109,12 @@ pub(crate) const SUITES: &[Suite] = &[
             integration("blackbox", Only(UPGRADES), Debug, Parallel),
             Driver("nemesis", || nemesis(Debug, "304")),
         ],
+    },
+    Suite {
+        name: "runbooks",
+        about: "etcd's disaster recovery runbooks, compared with etcd 3.7",
+        tools: "etcd-3.5.1 etcd-3.7 rsync",
+        steps: &[integration("blackbox", Only(RUNBOOKS), Release, Parallel)],
     },
     Suite {
         name: "differential",
@@ -187,7 +196,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "packaging",
         about: "the archive, packages, compose files, Dockerfile, licenses and workflows",
-        tools: "builder containers debian etcd-3.5.1 linters postgresql",
+        tools: "builder containers debian etcd-3.5.1 linters postgresql systemd",
         steps: &[
             Check("licenses and workflows", linters),
             integration("packaging", All, Release, Parallel),

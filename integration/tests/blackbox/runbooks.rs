@@ -1,0 +1,211 @@
+//! etcd's runbooks, with the same commands on etcd 3.7 and on etcdd.
+//!
+//! After each step, the test checks which members serve, writes a key at each of them, and compares
+//! the keys that they have. Each runbook runs twice in a row. Then it runs once more for each step
+//! before which the members that were declared dead can return.
+
+mod site;
+
+use std::{fs, thread};
+
+use self::site::{Keys, Site};
+
+/// A command for [`Site::run`], and the members that serve afterwards.
+#[derive(Clone, Copy)]
+struct Step {
+    command: &'static str,
+    serving: &'static str,
+    /// If the dead members return first: who serves then, and who serves after the command.
+    after_return: Option<[&'static str; 2]>,
+}
+
+const fn step(command: &'static str, serving: &'static str) -> Step {
+    Step { command, serving, after_return: None }
+}
+
+impl Step {
+    const fn or_if_back(self, before: &'static str, after: &'static str) -> Self {
+        Self { after_return: Some([before, after]), ..self }
+    }
+}
+
+const REPLACE: &[Step] = &[
+    step("lose c", "ab"),
+    step("remove c", "ab").or_if_back("abc", "ab"),
+    step("add c", "abc").or_if_back("ab", "abc"),
+];
+
+const FORCE: &[Step] = &[
+    step("lose bc", ""),
+    step("stop a", "").or_if_back("abc", "bc"),
+    step("force a", "a").or_if_back("bc", "a"),
+    step("stop a", "").or_if_back("a", ""),
+    step("start a", "a").or_if_back("bc", "a"),
+    step("add b", "ab").or_if_back("a", "ab"),
+    step("add c", "abc").or_if_back("ab", "abc"),
+];
+
+/// Pacemaker never starts the survivor without the flag.
+const FORCE_WITHOUT_RESTART: &[Step] = &[
+    step("lose bc", ""),
+    step("stop a", ""),
+    step("force a", "a"),
+    step("add b", "ab").or_if_back("a", "ab"),
+    step("add c", "abc"),
+];
+
+const RESTORE_ALL: &[Step] = &[
+    step("snapshot a", "abc"),
+    step("lose abc", ""),
+    step("restore a", "").or_if_back("abc", "bc"),
+    step("restore b", "ab").or_if_back("bc", "ab"),
+    step("restore c", "abc").or_if_back("ab", "abc"),
+];
+
+const RESTORE_ONE: &[Step] = &[
+    step("snapshot a", "abc"),
+    step("lose c", "ab"),
+    step("restore-alone c", "abc").or_if_back("abc", "abc"),
+    step("stop a", "c"),
+    step("start a", "abc"),
+    step("stop ab", "c"),
+    step("start ab", "abc"),
+    step("stop c", "ab"),
+    step("remove c", "ab"),
+    step("add c", "abc"),
+];
+
+const PUT_BACK: &[Step] = &[
+    step("stop abc", ""),
+    step("save abc", ""),
+    step("start abc", "abc"),
+    step("fill a", "abc"),
+    step("lose bc", ""),
+    step("stop a", ""),
+    step("force a", "a").or_if_back("bc", "a"),
+    step("stop a", "").or_if_back("a", ""),
+    step("copy-back abc", "").or_if_back("bc", ""),
+    step("start abc", "abc"),
+];
+
+const MOVE: &[Step] = &[
+    step("fill a", "abc"),
+    step("cp b", "abc"),
+    step("rsync c", "abc"),
+    step("fill a", "abc"),
+    step("stop bc", ""),
+    step("cp b", ""),
+    step("rsync c", ""),
+    step("use-copy bc", ""),
+    step("start bc", "abc"),
+];
+
+/// A sequence after which other members serve on etcdd than on etcd.
+struct Difference {
+    /// Words from its row in `compatibility.md`.
+    listed_as: &'static str,
+    steps: &'static [Step],
+    /// The last command, and who serves then on etcd and on etcdd.
+    last: (&'static str, [&'static str; 2]),
+}
+
+const DIFFERENCES: [Difference; 3] = [
+    Difference {
+        listed_as: "Old members start again while the forced member is down",
+        steps: &[
+            step("lose bc", ""),
+            step("stop a", ""),
+            step("force a", "a"),
+            step("start bc", "a"),
+            step("stop a", ""),
+        ],
+        last: ("start bc", ["bc", ""]),
+    },
+    Difference {
+        listed_as: "Members that were down during a restore return",
+        steps: &[step("snapshot a", "abc"), step("lose abc", ""), step("restore-alone a", "a")],
+        last: ("start bc", ["abc", "a"]),
+    },
+    Difference {
+        listed_as: "The flag is repeated, and another voter responds",
+        steps: &[
+            step("stop abc", ""),
+            step("force a", "a"),
+            step("add b", "ab"),
+            step("stop a", ""),
+        ],
+        last: ("force a", ["a", "ab"]),
+    },
+];
+
+macro_rules! runbooks {
+    ($($name:ident: $steps:expr,)*) => {$(
+        #[test]
+        fn $name() {
+            compare($steps);
+        }
+    )*};
+}
+
+runbooks! {
+    a_member_is_replaced: REPLACE,
+    a_new_cluster_is_forced: FORCE,
+    a_new_cluster_is_forced_again_without_a_normal_start: FORCE_WITHOUT_RESTART,
+    all_members_are_restored: RESTORE_ALL,
+    one_member_is_restored_by_mistake: RESTORE_ONE,
+    the_old_directories_are_put_back: PUT_BACK,
+    directories_are_moved_with_cp_and_rsync: MOVE,
+}
+
+#[test]
+fn each_difference_is_listed() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/compatibility.md");
+    let page = fs::read_to_string(path).expect("the page exists");
+    for Difference { listed_as, steps, last: (command, serving) } in DIFFERENCES {
+        assert!(page.contains(listed_as), "compatibility.md lacks {listed_as:?}");
+        on_both(|site, server| {
+            let keys = play(site, steps, None);
+            site.run(command);
+            site.check(command, serving[server]);
+            keys
+        });
+    }
+}
+
+fn compare(steps: &[Step]) {
+    let returns = (0..steps.len()).filter(|at| steps[*at].after_return.is_some());
+    for return_before in [None].into_iter().chain(returns.map(Some)) {
+        on_both(|site, _| [(); 2].map(|()| play(site, steps, return_before)).concat());
+    }
+}
+
+/// Runs a script on etcd and on etcdd at the same time, and compares what it has read.
+fn on_both(script: impl Fn(&mut Site, usize) -> Vec<Keys> + Sync) {
+    let [of_etcd, of_etcdd] = thread::scope(|scope| {
+        let script = &script;
+        let sites = [Site::of_etcd, Site::of_etcdd].into_iter().enumerate();
+        let runs = sites.map(|(server, start)| scope.spawn(move || script(&mut start(), server)));
+        let runs: [_; 2] = Vec::from_iter(runs).try_into().expect("there are two servers");
+        runs.map(|run| run.join().expect("the members serve as expected"))
+    });
+    assert_eq!(of_etcd.len(), of_etcdd.len());
+    of_etcd.iter().zip(&of_etcdd).for_each(|(etcd, etcdd)| assert_eq!(etcdd, etcd));
+}
+
+/// Returns the keys of the serving members after each step.
+fn play(site: &mut Site, steps: &[Step], return_before: Option<usize>) -> Vec<Keys> {
+    let mut keys = Vec::new();
+    for (at, &Step { command, serving, after_return }) in steps.iter().enumerate() {
+        let Some([before, after]) = after_return.filter(|_| return_before == Some(at)) else {
+            site.run(command);
+            keys.push(site.check(command, serving));
+            continue;
+        };
+        site.start_dead();
+        keys.push(site.check(&format!("the return before {command}"), before));
+        site.run(command);
+        keys.push(site.check(&format!("{command} after the return"), after));
+        site.kill_dead();
+    }
+    keys
+}
