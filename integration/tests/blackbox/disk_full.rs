@@ -12,6 +12,8 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 use tempfile::TempDir;
 
+use crate::timelines::{FENCED, force, wait_for_timeline};
+
 /// The size of the disk. The first files of the raft log fit, with a little space left.
 const DISK_MIB: u32 = 400;
 
@@ -107,6 +109,24 @@ fn a_small_store_needs_little_free_space_also_after_a_restart() {
         cluster.members[0].restart();
         cluster.client().put("key", "value").expect("there is enough space");
     }
+}
+
+#[test]
+fn a_fence_is_stored_on_a_full_disk() {
+    harness::require_root();
+    let disk = Disk::new();
+    let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
+    cluster.members[1].data_dir = disk.data_dir();
+    cluster.start_all();
+    wait_for_timeline(&mut cluster);
+    disk.fill();
+    cluster.members[1].wait_for_log(&["removed the reserve file"]);
+    disk.fill();
+    force(&mut cluster.members[0]);
+    cluster.members[1].wait_for_log(&[FENCED]);
+    cluster.members.iter_mut().for_each(integration::Member::kill);
+    disk.make_room();
+    cluster.members[1].fail_to_start(&[FENCED]);
 }
 
 /// Writes until the member rejects writes for lack of space.

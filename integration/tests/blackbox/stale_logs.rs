@@ -182,6 +182,31 @@ fn a_complete_copy_starts_over_a_later_state_but_its_log_alone_does_not() {
 }
 
 #[test]
+fn a_restore_and_its_undoing_work_as_copies_over_the_other_history() {
+    let mut cluster = Cluster::start(1);
+    let (etcdctl, listing) = (cluster.own_etcdctl(), cluster.listing());
+    let [file, old, restored] = ["snapshot", "old", "restored"].map(|it| cluster.path().join(it));
+    let keys = || etcdctl.run(&["get", "", "--prefix", "--keys-only"]).replace("\n\n", " ");
+    let member = &mut cluster.members[0];
+    put(member, "saved");
+    etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
+    (0..10).for_each(|_| put(member, "original"));
+    member.terminate();
+    copy_over(&member.data_dir, &old);
+    let mut restore =
+        member.restore_command(&Server::under_test().beside("etcdutl"), &file, &listing);
+    succeed(restore.arg("--data-dir").arg(&restored));
+    copy_over(&restored, &member.data_dir);
+    member.start();
+    (0..30).for_each(|_| put(member, "abandoned"));
+    assert_eq!(keys(), "abandoned saved ");
+    member.terminate();
+    copy_over(&old, &member.data_dir);
+    member.start();
+    assert_eq!(keys(), "original saved ");
+}
+
+#[test]
 fn a_former_sole_voter_that_was_rolled_back_stops_and_stays_out() {
     roll_back_sole_voter(false);
 }

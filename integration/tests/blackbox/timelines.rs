@@ -26,8 +26,10 @@ pub(crate) fn wait_for_timeline(cluster: &mut Cluster) {
     }
 }
 
+/// A restore writes a record without a timeline.
 fn wait_for_record(member: &Member) {
-    eventually(PATIENCE, "the record", || member.data_dir.join(RECORD).metadata());
+    let read = || fs::read_to_string(member.data_dir.join(RECORD));
+    until("the timeline is recorded", || read().is_ok_and(|it| !it.contains(r#""timeline":"""#)));
 }
 
 /// Three members with the key `shared`.
@@ -116,6 +118,21 @@ fn both_sides_report_a_restore_next_to_a_quorum_and_doctor_advises_nothing_else(
     }
     cluster.members[2].kill();
     Report::wait_for(&cluster.own_etcdctl().to(&cluster.endpoints()[..1]), &[], &["!split-brain"]);
+}
+
+#[test]
+fn doctor_finds_a_split_brain_whose_sides_do_not_reach_each_other() {
+    let mut original = Cluster::start(1);
+    wait_for_timeline(&mut original);
+    original.terminate(0);
+    let mut other = Cluster::prepare(Server::under_test(), 1, &[FORCE]);
+    copy(&original.members[0].data_dir, &other.members[0].data_dir);
+    original.start_all();
+    other.start_all();
+    put(&other.members[0], "forced");
+    let etcdctl = original.own_etcdctl().to(&[original.endpoints(), other.endpoints()].concat());
+    Report::wait_for(&etcdctl, &[], &["split-brain"])
+        .check_mentions("split-brain", "1 write since");
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod options;
 mod report;
 mod rules;
 mod schedule;
+mod timelines;
 
 pub use self::access::{Access, in_words};
 pub use self::examine::examine;

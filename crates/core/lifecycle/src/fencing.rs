@@ -7,9 +7,12 @@
 //! | a restore | a voter | is fenced if it is starting or has lost its quorum |
 //! | a restore that has coexisted with a quorum | | reports the conflict, and is never fenced |
 //!
-//! Only the step that left the member's own timeline counts. So does only a dialed URL that the
-//! successor claims: a copy cannot fence a member by calling it, or by listening on the port of a
-//! stopped voter.
+//! A successor counts as restored if any step since the member's timeline was a restore. Forcing a
+//! restored snapshot is a restore, and so is restoring the snapshot of a forced copy.
+//!
+//! Only a dialed URL counts that the successor claims, and at which a member has run. So a copy
+//! cannot fence a member by calling it, by listening on the port of a stopped voter, or because an
+//! operator has added its address.
 //!
 //! A member that confirms a quorum after it has seen a restore records the restore as coexisting,
 //! and tells the restored side. Both sides pass that on in their [reports](TimelineReport). So a
@@ -23,7 +26,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::{iter, mem};
 
-use recovery::{Fork, ForkCause, Timeline, TimelineId, TimelineRelation};
+use recovery::{ForkCause, Timeline, TimelineId, TimelineRelation};
 use serde::{Deserialize, Serialize};
 use tracing::{error, info};
 use units::{Position, planted};
@@ -77,6 +80,9 @@ pub struct TimelineRecord {
     /// The peer URLs of all other members.
     #[serde(default)]
     learners: Vec<String>,
+    /// Those of both lists whose members have never run.
+    #[serde(default)]
+    unstarted: Vec<String>,
     /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still run.
     pub former_peers: Vec<String>,
     fence: Option<Fence>,
@@ -101,7 +107,11 @@ impl TimelineRecord {
     /// Records the member's present state. A new timeline is not fenced.
     pub(crate) fn update(&mut self, view: &MemberView, sites: RestoreSites) {
         let (mut voters, mut learners) = (Vec::new(), Vec::new());
+        self.unstarted.clear();
         for member in view.others() {
+            if member.client_urls.is_empty() {
+                self.unstarted.extend_from_slice(&member.peer_urls);
+            }
             let is_site = !member.is_learner || sites == RestoreSites::AllMembers;
             if is_site { &mut voters } else { &mut learners }.extend(member.peer_urls);
         }
@@ -150,8 +160,8 @@ impl TimelineRecord {
     ) -> Vec<TimelineId> {
         let relation = self.timeline.compare(&other.timeline);
         let is_other = other.cluster != self.cluster || relation.differs();
-        let branch = match self.step_to(&other.timeline) {
-            Some((branch, fork)) if fork.cause != ForkCause::Forced => Some(branch),
+        let branch = match self.departure(&other.timeline) {
+            Some(Departure { restore: Some(branch), .. }) => Some(branch),
             None if sites == RestoreSites::AllMembers
                 && is_other
                 && relation != TimelineRelation::Descendant =>
@@ -184,8 +194,8 @@ impl TimelineRecord {
 
     /// Whether the other side was restored from this timeline, and is known to coexist with it.
     pub(crate) fn coexists_with(&self, report: &TimelineReport) -> bool {
-        let step = self.step_to(&report.timeline);
-        step.is_some_and(|(branch, _)| self.forks.coexisting.contains(&branch))
+        let restore = self.departure(&report.timeline).and_then(|it| it.restore);
+        restore.is_some_and(|branch| self.forks.coexisting.contains(&branch))
     }
 
     /// Learns what the peers know about restores. Returns the fence that their reports call for;
@@ -256,24 +266,39 @@ impl TimelineRecord {
     }
 
     fn successor_at(&self, url: &String, report: &TimelineReport) -> Option<Fence> {
-        let (branch, fork) = self.step_to(&report.timeline)?;
-        let successor = report.timeline.id.filter(|_| report.peer_urls.contains(url))?;
-        if fork.cause == ForkCause::Forced {
-            let mut positions = report.forks.forced_after.iter();
-            let last = positions.find(|it| it.0 == fork.parent).map(|it| (it.1, it.2));
-            let fence = Fence::of_force(url.clone(), successor, fork.revision, last);
-            return self.member_urls().any(|it| it == url).then_some(fence);
+        let Departure { revision, restore } = self.departure(&report.timeline)?;
+        let is_claimed = report.peer_urls.contains(url) && !self.unstarted.contains(url);
+        let successor = report.timeline.id.filter(|_| is_claimed)?;
+        if let Some(branch) = restore {
+            let fence = Fence::of_restore(url.clone(), successor, revision, branch);
+            return self.voters.contains(url).then_some(fence);
         }
-        let fence = Fence::of_restore(url.clone(), successor, fork.revision, branch);
-        self.voters.contains(url).then_some(fence)
+        let mut positions = report.forks.forced_after.iter();
+        let last = positions.find(|it| Some(it.0) == self.timeline.id).map(|it| (it.1, it.2));
+        let fence = Fence::of_force(url.clone(), successor, revision, last);
+        self.member_urls().any(|it| it == url).then_some(fence)
     }
 
-    /// The step by which another timeline has left this one, and the timeline that it began. A
-    /// restored member without an ID has never had a leader, and may never get one.
-    fn step_to(&self, other: &Timeline) -> Option<(TimelineId, Fork)> {
+    /// How another timeline has left this one. A restored member without an ID has never had a
+    /// leader, and may never get one.
+    fn departure(&self, other: &Timeline) -> Option<Departure> {
         let own = self.timeline.id?;
-        lineage(other).zip(other.ancestors.iter().copied()).find(|(_, fork)| fork.parent == own)
+        let steps = Vec::from_iter(lineage(other).zip(&other.ancestors));
+        let steps = &steps[..=steps.iter().position(|(_, fork)| fork.parent == own)?];
+        let restore = steps.iter().rfind(|(_, fork)| fork.cause != ForkCause::Forced);
+        Some(Departure {
+            revision: steps.iter().map(|(_, fork)| fork.revision).min()?,
+            restore: restore.map(|(branch, _)| *branch),
+        })
     }
+}
+
+/// How a successor has left a timeline, in one step or several.
+struct Departure {
+    /// The lowest revision from which a step has continued.
+    revision: i64,
+    /// The timeline that the first restore has begun; `None` if all steps were forces.
+    restore: Option<TimelineId>,
 }
 
 /// Whether a member believes a peer that says that it was removed. `--force-new-cluster` removes

@@ -96,7 +96,7 @@ pub use records::users::{AuthCommandReport, TokenChange};
 pub use refusal::Refusal;
 pub use retention::Retention;
 #[doc(hidden)]
-pub use tables::applied_index;
+pub use tables::applied_position;
 pub use verdict::{Completion, Verdict};
 
 /// A command, as a log entry holds it. [`Operation::of`] says what it means.

@@ -117,14 +117,14 @@ pub(crate) fn encode_position(position: Position) -> Vec<u8> {
     [position.term.0.to_be_bytes(), position.index.0.to_be_bytes()].concat()
 }
 
-/// The index of the last entry that an engine has applied. This reads nothing else of the state.
+/// The last entry that an engine has applied. This reads nothing else of the state.
 ///
 /// # Errors
 ///
 /// When the engine fails, or the record is damaged.
 #[doc(hidden)]
-pub fn applied_index(view: &dyn View) -> Result<Index, Fault> {
-    Ok(read_position(view)?.0.index)
+pub fn applied_position(view: &dyn View) -> Result<Position, Fault> {
+    Ok(read_position(view)?.0)
 }
 
 /// Reads the position of the last applied entry; the default if no entry was applied. Also returns

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use home::EngineProgress;
 use raftlog::{Fault, Marker};
-use units::planted;
+use units::{Index, Position, Term, planted};
 
 use crate::contents::Contents;
 use crate::directory::Directory;
@@ -35,10 +35,17 @@ impl CheckedLog {
         Ok(Self { segments, ends, tail, replay, contents, marker })
     }
 
-    /// Whether the log continues the engine, and is not stale.
-    pub(crate) fn fits(&self, engine: EngineProgress) -> bool {
-        self.marker.position.index.0 <= engine.applied
-            && engine.applied.max(engine.mark) <= self.contents.last().index.0
+    /// Whether the log has the engine's last entry, and all that follow it.
+    pub(crate) fn continues(&self, engine: &EngineProgress) -> bool {
+        let applied = Position { term: Term(engine.term), index: Index(engine.applied) };
+        self.marker.position == applied
+            || self.marker.position.index < applied.index
+                && self.contents.term(applied.index) == Some(applied.term)
+    }
+
+    /// Whether the log has no entry after its marker.
+    pub(crate) fn is_bare(&self) -> bool {
+        self.contents.last().index <= self.marker.position.index
     }
 }
 

@@ -4,21 +4,18 @@
 //! earlier or a later state has several chains of segments. Each segment of a chain begins with the
 //! checksum with which the previous one ends.
 //!
-//! | the newest chain | an older chain | the log is |
-//! |---|---|---|
-//! | is a whole log that fits the engine | | the newest; a trim has made the others obsolete |
-//! | is another whole log, or has a trim that the engine has not reached | fits | the older one |
-//! | is incomplete, and the engine was stopped cleanly | fits | the older one |
-//! | is incomplete | fits | unknown: it may have lost records, so it is refused |
+//! 1. A clean stop lists the log's files next to the engine. If the copy has such a list, those
+//!    files are the log.
+//! 2. Otherwise the newest chain is the log, unless an older one continues the engine too. That may
+//!    be an old copy or a log that has lost records, so it is refused.
 
 use home::EngineProgress;
 use raftlog::Fault;
-use units::Index;
 
 use crate::checked::CheckedLog;
 use crate::directory::Directory;
 use crate::record::{Frame, Stop};
-use crate::replay::{Item, Replay};
+use crate::replay::Replay;
 use crate::segment::Name;
 
 /// Segments that continue each other.
@@ -26,34 +23,34 @@ struct Chain {
     names: Vec<Name>,
     /// The checksum at its end; `None` if its last segment is damaged or torn.
     checksum: Option<u32>,
-    /// The index of its newest marker.
-    trimmed: Index,
 }
 
 /// The log among these segments; `None` if leftovers do not explain why they are no single log.
 pub(crate) fn find_log(
     directory: &Directory,
     names: &[Name],
-    engine: Option<EngineProgress>,
+    engine: Option<&EngineProgress>,
 ) -> Result<Option<CheckedLog>, Fault> {
+    if let Some(engine) = engine {
+        let mut listed = names.to_vec();
+        listed.retain(|name| engine.log_files.contains(&name.to_string()));
+        if let Some(log) = read(directory, &listed)?.filter(|log| log.continues(engine)) {
+            return Ok(Some(log));
+        }
+    }
     let mut chains = chains(directory, names)?;
     chains.sort_by_key(|chain| chain.names.last().copied());
     let Some((newest, older)) = chains.split_last() else { return Ok(None) };
-    let newest_log = read(directory, newest)?;
-    let Some(engine) = engine.filter(|it| !newest_log.as_ref().is_some_and(|log| log.fits(*it)))
-    else {
-        return Ok(newest_log);
-    };
-    for chain in older.iter().rev() {
-        let Some(log) = read(directory, chain)?.filter(|log| log.fits(engine)) else { continue };
-        // A log is trimmed only up to an entry that its engine holds durably.
-        let is_of_other_engine = chains.iter().any(|other| other.trimmed.0 > engine.applied);
-        if newest_log.is_some() || is_of_other_engine || engine.has_stopped_cleanly {
-            return Ok(Some(log));
+    let log = read(directory, &newest.names)?;
+    // A crash right after the installation of a snapshot leaves the former log behind.
+    let is_installed = |engine| log.as_ref().is_some_and(|it| it.is_bare() && it.continues(engine));
+    let Some(engine) = engine.filter(|engine| !is_installed(engine)) else { return Ok(log) };
+    for chain in older {
+        if read(directory, &chain.names)?.is_some_and(|other| other.continues(engine)) {
+            return Err(ambiguous(directory, names, &chain.names));
         }
-        return Err(ambiguous(directory, names, chain));
     }
-    Ok(newest_log)
+    Ok(log)
 }
 
 fn chains(directory: &Directory, names: &[Name]) -> Result<Vec<Chain>, Fault> {
@@ -72,40 +69,39 @@ fn chains(directory: &Directory, names: &[Name]) -> Result<Vec<Chain>, Fault> {
                 && chain.checksum == first
         };
         let at = chains.iter().position(precedes).unwrap_or_else(|| {
-            chains.push(Chain { names: Vec::new(), checksum: None, trimmed: Index(0) });
+            chains.push(Chain { names: Vec::new(), checksum: None });
             chains.len() - 1
         });
         let chain = &mut chains[at];
         chain.names.push(name);
         chain.checksum = is_whole.then_some(replay.checksum);
-        for item in &replay.items {
-            if let Item::Marker(marker) = item {
-                chain.trimmed = chain.trimmed.max(marker.position.index);
-            }
-        }
     }
     Ok(chains)
 }
 
-/// `None` if the chain is no whole log.
-fn read(directory: &Directory, chain: &Chain) -> Result<Option<CheckedLog>, Fault> {
-    match CheckedLog::read(directory, &chain.names) {
+/// `None` if the segments are no whole log.
+fn read(directory: &Directory, names: &[Name]) -> Result<Option<CheckedLog>, Fault> {
+    if names.is_empty() {
+        return Ok(None);
+    }
+    match CheckedLog::read(directory, names) {
         Err(Fault::Corrupt { .. }) => Ok(None),
         read => read.map(Some),
     }
 }
 
-fn ambiguous(directory: &Directory, names: &[Name], fitting: &Chain) -> Fault {
-    let last = *fitting.names.last().expect("a chain has a segment");
-    let later = names.iter().filter(|name| name.sequence >= last.sequence && **name != last);
-    let later = Vec::from_iter(later.map(Name::to_string)).join(", ");
+fn ambiguous(directory: &Directory, names: &[Name], older: &[Name]) -> Fault {
+    let last = older.last().expect("a chain has a segment");
+    let later = names.iter().filter(|name| *name > last).map(Name::to_string);
     Fault::Corrupt {
         file: directory.path().join(last.to_string()).display().to_string(),
         offset: 0,
         what: format!(
-            "it is not continued by {later}; if you have copied an older data directory over this \
-             one, those files are left over, so move them away; otherwise the log has lost \
-             records, so replace this member with a new one if it has peers"
+            "it is not continued by {}; if you have copied a data directory over this one, move \
+             away the files in {} that the copy does not have; otherwise the log has lost records, \
+             so replace this member with a new one if it has peers",
+            Vec::from_iter(later).join(", "),
+            directory.path().display()
         ),
     }
 }

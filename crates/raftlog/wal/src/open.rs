@@ -16,7 +16,7 @@ use crate::wal::Wal;
 pub(crate) fn open(
     directory: Directory,
     segment_bytes: u64,
-    engine: Option<EngineProgress>,
+    engine: Option<&EngineProgress>,
 ) -> Result<Opened, Fault> {
     let names = directory.segments()?;
     if names.is_empty() {
@@ -25,7 +25,7 @@ pub(crate) fn open(
     let log = find(&directory, &names, engine)?;
     let mut others = names;
     // The caller refuses a log that does not fit, and then the other segments may still be needed.
-    let fits = engine.is_none_or(|engine| log.fits(engine));
+    let fits = engine.is_none_or(|engine| log.continues(engine));
     others.retain(|name| fits && !log.segments.iter().any(|segment| segment.name == *name));
     let CheckedLog { mut segments, ends, tail, replay, mut contents, marker } = log;
     let (stale, later) = others.split_at(others.partition_point(|it| *it < segments[0].name));
@@ -51,11 +51,11 @@ pub(crate) fn open(
 fn find(
     directory: &Directory,
     names: &[Name],
-    engine: Option<EngineProgress>,
+    engine: Option<&EngineProgress>,
 ) -> Result<CheckedLog, Fault> {
     let newest = &names[beginning(names)..];
     match CheckedLog::read(directory, newest) {
-        Ok(log) if newest.len() == names.len() || engine.is_none_or(|it| log.fits(it)) => Ok(log),
+        Ok(log) if newest.len() == names.len() || engine.is_none() => Ok(log),
         Ok(log) => {
             drop(log);
             let found = leftovers::find_log(directory, names, engine)?;

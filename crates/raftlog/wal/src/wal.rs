@@ -166,8 +166,8 @@ impl Wal {
         open::open(Directory::new(files, directory), segment_bytes, None)
     }
 
-    /// Like [`open`](Self::open), for the log of this engine. If an older copy was written over
-    /// the directory, the segments of the later state are renamed.
+    /// Like [`open`](Self::open), for the log of this engine. If a copy was written over the
+    /// directory, this tells the copy's segments from those that were there.
     ///
     /// # Errors
     ///
@@ -176,7 +176,7 @@ impl Wal {
         files: Arc<dyn Files>,
         directory: &Path,
         segment_bytes: u64,
-        engine: EngineProgress,
+        engine: &EngineProgress,
     ) -> Result<Opened, Fault> {
         open::open(Directory::new(files, directory), segment_bytes, Some(engine))
     }
@@ -497,7 +497,8 @@ impl RaftLog for Wal {
                 segment.prepare_removal();
                 wal.directory.remove(&segment.name.to_string())?;
             }
-            Ok(())
+            // Once entries follow, the former segments would look like an old copy of the log.
+            wal.directory.sync()
         })
     }
 

@@ -31,8 +31,10 @@ impl Pilot {
         *self.run.timelines.forks.lock() = forks;
     }
 
-    /// Adds the metric of the conflicts to a page.
+    /// Adds the metrics of the timeline and its conflicts to a page.
     pub fn show_conflicts(&self, page: &mut Page) {
+        let timeline = self.handle.peek(|state| state.timeline().to_string());
+        page.add("etcdd_timeline_info", &[("timeline", &*timeline)], true);
         page.add("etcdd_timeline_conflicts", &[], self.run.timelines.conflicts.lock().len() as u64);
     }
 

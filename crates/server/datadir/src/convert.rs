@@ -24,7 +24,8 @@ use state::{Machine, Published};
 use units::{Index, Time};
 
 use self::keyspace::Keyspace;
-use crate::directory::{PartNames, engine_progress, log_folder};
+use crate::clean_stop::engine_progress;
+use crate::directory::{PartNames, log_folder};
 use crate::etcd::separate;
 use crate::log::{Log, each_chunk};
 use crate::progress::Tell;
@@ -224,7 +225,7 @@ impl Stopped {
         source.copy(&copies, tell)?;
         let backend = self.chosen.engine.open_for_tools(&copies[1]).map_err(Error::Engine)?;
         let progress = engine_progress(&self.root.join("member"), &*backend)?;
-        let opened = self.chosen.log.open_for_engine(&site(&copies[0]), progress);
+        let opened = self.chosen.log.open_for_engine(&site(&copies[0]), &progress);
         Ok((opened.map_err(Error::Raftlog)?, backend))
     }
 

@@ -20,15 +20,13 @@
 mod note;
 mod owner;
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use backend::Backend;
-use home::{EngineProgress, HighWaterMark};
+use home::HighWaterMark;
 use lifecycle::Contents;
-use raftlog::Opened;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::note::into_journal;
@@ -50,7 +48,7 @@ pub(crate) const FORCE_IDS: &str = "forced-ids";
 /// The file of `times_file.rs` in `member`.
 pub(crate) const TIMES: &str = "times";
 
-/// This empty file in `member` exists from a clean stop to the next start.
+/// The file of `clean_stop.rs` in `member`.
 pub(crate) const STOPPED: &str = "stopped";
 
 /// Only the owner has access, as with etcd.
@@ -120,40 +118,6 @@ impl DataDir {
         HighWaterMark::at(&self.member)
     }
 
-    /// Notes that the log and the engine are closed. A copy of the directory carries that proof.
-    ///
-    /// # Errors
-    ///
-    /// When the file system reports an error.
-    pub fn note_clean_stop(&self) -> Result<(), Error> {
-        let path = self.member.join(STOPPED);
-        File::create(&path).map(drop).map_err(|error| refused("cannot create", &path, &error))
-    }
-
-    /// Durably removes that note. This precedes the first write to the log.
-    ///
-    /// # Errors
-    ///
-    /// When the file system reports an error.
-    pub fn clear_clean_stop(&self) -> Result<(), Error> {
-        let path = self.member.join(STOPPED);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(refused("cannot remove", &path, &error)),
-            Ok(()) => sync(&self.member),
-        }
-    }
-
-    /// Opens the log that continues this engine.
-    ///
-    /// # Errors
-    ///
-    /// When the log or the engine cannot be read, or is damaged.
-    pub fn open_log(&self, chosen: &ChosenStores, engine: &dyn Backend) -> Result<Opened, Error> {
-        let progress = engine_progress(&self.member, engine)?;
-        chosen.log.open_for_engine(&self.log_site(), progress).map_err(Error::Raftlog)
-    }
-
     /// Where the log is, and how it is written.
     #[must_use]
     pub fn log_site(&self) -> LogSite<'_> {
@@ -198,18 +162,6 @@ impl DataDir {
         check_ours(&self.root)?;
         write_placeholder(&self.member)
     }
-}
-
-/// How far this engine of the directory `member` has come.
-pub(crate) fn engine_progress(
-    member: &Path,
-    engine: &dyn Backend,
-) -> Result<EngineProgress, Error> {
-    Ok(EngineProgress {
-        applied: state::applied_index(&*engine.view()).map_err(Error::Engine)?.0,
-        mark: HighWaterMark::at(member).read()?,
-        has_stopped_cleanly: member.join(STOPPED).exists(),
-    })
 }
 
 /// The sentence that names the command for a damaged data directory.

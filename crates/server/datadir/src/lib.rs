@@ -26,6 +26,7 @@
 //! [`Parts`], then [`DataDir`] and [`Conversion`]. [`etcd`] reads and writes snapshot files and
 //! the data directories of etcd. A member with a [journal](Journals) keeps only a [`LocalCopy`].
 
+mod clean_stop;
 mod convert;
 mod copy;
 mod directory;

@@ -52,7 +52,14 @@ impl RecoveryFiles {
     /// When the file system reports an error.
     pub fn set_timeline(&self, record: &TimelineRecord) -> Result<(), Error> {
         let text = serde_json::to_string(record).expect("the record is plain data");
-        self.write(TIMELINE, (!record.is_blank()).then_some(&text))
+        let written = self.write(TIMELINE, (!record.is_blank()).then_some(&text));
+        // A fence must be stored on a full disk too. The file's block has room for it, and a torn
+        // write keeps the member out as well.
+        let path = self.member.join(TIMELINE);
+        written.or_else(|error| match record.fence() {
+            Some(_) => overwrite(&path, &text).map_err(|_| error),
+            None => Err(error),
+        })
     }
 
     /// What the directory remembers about `--force-new-cluster`.
@@ -105,6 +112,20 @@ impl RecoveryFiles {
         let synced = changed.and_then(|()| sync_directory(&self.member));
         synced.map_err(|error| refused("cannot write", &path, &error))
     }
+}
+
+/// Writes a record that says nothing into the directory `member`.
+pub(crate) fn write_blank_timeline(member: &Path) -> Result<(), Error> {
+    let text = serde_json::to_string(&TimelineRecord::default()).expect("it is plain data");
+    RecoveryFiles { member: member.into() }.write(TIMELINE, Some(&text))
+}
+
+/// Changes a file without giving up its space.
+fn overwrite(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.set_len(text.len() as u64)?;
+    file.sync_all()
 }
 
 fn replace(path: &Path, text: &str) -> io::Result<()> {

@@ -184,7 +184,8 @@ impl Member {
         match running.handle.stopped().await {
             StopReason::Requested => {
                 if plan.chosen.stores.log.is_durable()
-                    && let Err(error) = plan.data.note_clean_stop()
+                    && let Err(error) =
+                        plan.data.note_clean_stop(running.handle.published().applied.index)
                 {
                     warn!("error" = %error, "failed to note the clean stop");
                 }

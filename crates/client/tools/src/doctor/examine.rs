@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::{Client, Error, Get, Reason};
-use futures_util::future::{join, join_all, join4, join5};
+use futures_util::future::{join, join_all, join3, join4, join5};
 use go::format_size;
 use hyper::Uri;
-use proto::autopilotpb::TimelineStatus;
 use recovery::Timeline;
 use serde_json::Value;
 use tls::Expiry;
@@ -18,7 +17,7 @@ use super::evidence::{Certificates, Evidence, Flags, Hashed, parse_flags};
 use super::member_states::{Implementation, Member, MemberId, MemberState, Survey, survey};
 use super::options::DoctorOptions;
 use super::report::Report;
-use super::{keyspace, rules};
+use super::{keyspace, rules, timelines};
 use crate::member_queries::AuthProbe;
 use crate::page;
 use crate::shell::addressed;
@@ -83,16 +82,22 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         waiting(&before),
         drained(&before, &voter),
     );
-    let pages = join(flags(access, &before), certificates(access, &before));
+    let pages = join3(
+        flags(access, &before),
+        certificates(access, &before),
+        timelines::observed(access, &before),
+    );
     let (
         (now, hashes, prefixes),
         clients,
         (read, has_auth, open_for, waiting, drained),
-        (flags, certificates),
+        (flags, certificates, observed),
     ) = Box::pin(join4(later, clients, calls, pages)).await;
     let evidence = Evidence {
         timeline: timeline(&now, &voter, options).await,
-        timelines: timelines(&now).await,
+        timelines: Some(timelines::reported(&now).await)
+            .filter(|it| !it.is_empty())
+            .unwrap_or(observed),
         before,
         now,
         read,
@@ -251,18 +256,6 @@ async fn timeline(
     }
     let facts = client.backup_facts(Default::default()).await.map_err(|error| in_words(&error))?;
     facts.timeline.parse::<Timeline>().map_err(|error| error.to_string())
-}
-
-async fn timelines(survey: &Survey) -> BTreeMap<MemberId, Result<Vec<TimelineStatus>, String>> {
-    let asking = Vec::from_iter(survey.members.iter().map(timelines_of));
-    join_all(asking).await.into_iter().flatten().collect()
-}
-
-async fn timelines_of(member: &Member) -> Option<(MemberId, Result<Vec<TimelineStatus>, String>)> {
-    member.metrics.as_ref()?.value("etcdd_timeline_conflicts").filter(|count| *count > 0.0)?;
-    let status = member.contact.as_ref()?.client.autopilot_status(Default::default()).await;
-    let sides = status.map(|status| status.timeline.into_iter().chain(status.conflicts).collect());
-    Some((member.id, sides.map_err(|error| in_words(&error))))
 }
 
 /// The call waits for silent members, so it is only made if a member sends its clients away.

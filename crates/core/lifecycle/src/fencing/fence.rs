@@ -100,18 +100,15 @@ impl Fence {
         let beyond_fork = |revision: i64| u64::try_from(revision - fork_revision).unwrap_or(0);
         let applied = beyond_fork(own.revision);
         let all = beyond_fork(own.revision.saturating_add_unsigned(own.unapplied_writes));
-        // A snapshot has only committed writes. A force also keeps uncommitted entries, which a
-        // later leader of this member may have replaced with others of the same revisions.
+        // A force, and a snapshot of a stopped member, keep uncommitted entries. A later leader of
+        // this member may have replaced those with others, so only matching logs prove anything.
         let logs_match =
             |(term, _)| own.last_term <= Term(term) || own.term_at_index == Some(Term(term));
-        self.writes =
-            Some(if self.restore.is_none() && !self.forced_after.is_some_and(logs_match) {
-                UnsharedWrites::AtLeast(applied)
-            } else if applied == all {
-                UnsharedWrites::Exactly(all)
-            } else {
-                UnsharedWrites::AtMost(all)
-            });
+        self.writes = Some(match (self.forced_after.is_some_and(logs_match), applied == all) {
+            (true, true) => UnsharedWrites::Exactly(all),
+            (true, false) => UnsharedWrites::AtMost(all),
+            (false, _) => UnsharedWrites::AtLeast(applied),
+        });
     }
 }
 

@@ -30,13 +30,14 @@ fn a_peer_without_a_timeline_removes_only_members_without_one() {
 }
 
 #[test]
-fn only_the_step_that_left_the_members_timeline_counts() {
+fn a_successor_is_forced_only_if_no_step_since_the_members_timeline_was_a_restore() {
     for timeline in ["", "a", "b,a@1", "c,a@1", "c", ",b@5+0,a@1"] {
         assert_eq!(fence_at("voter", timeline), None, "{timeline}");
     }
     for (timeline, restore) in [
         ("c,b@5,a@1", None),
-        ("d,c@7+0,b@5,a@1", None),
+        ("d,c@7,b@5,a@1+0", None),
+        ("d,c@7+0,b@5,a@1", Some(TimelineId(0xd))),
         ("c,b@5+0,a@1", Some(TimelineId(0xc))),
         ("d,c@7,b@5+0,a@1", Some(TimelineId(0xc))),
     ] {
@@ -50,6 +51,12 @@ fn only_the_step_that_left_the_members_timeline_counts() {
 fn a_copy_that_only_listens_at_a_voters_url_does_not_fence() {
     let (_, copy) = report("elsewhere", "c,b@5,a@1");
     assert_eq!(record().examine(&[("voter".into(), copy)], None), None);
+}
+
+#[test]
+fn a_copy_at_the_url_of_a_member_that_has_never_run_does_not_fence() {
+    let mut record = TimelineRecord { unstarted: vec!["learner".into()], ..record() };
+    assert_eq!(record.examine(&[report("learner", "c,b@5,a@1")], None), None);
 }
 
 #[test]
@@ -87,8 +94,9 @@ fn a_peer_with_a_leader_postpones_only_the_fence_of_a_restore() {
 #[test]
 fn the_fence_says_whether_the_member_has_writes_that_the_successor_lacks() {
     for (timeline, revision, unapplied_writes, terms, expected) in [
-        ("c,b@5+0,a@1", 4, 1, (9, None), "has no writes"),
-        ("c,b@5+0,a@1", 6, 0, (9, None), "has 1 write that"),
+        ("c,b@5+0,a@1", 5, 0, (3, None), "may have writes"),
+        ("c,b@5+0,a@1", 6, 0, (9, None), "has at least 1 write that"),
+        ("d,c@2,b@5,a@1", 5, 0, (3, None), "has 3 writes"),
         ("c,b@5,a@1", 5, 0, (3, None), "has no writes"),
         ("c,b@5,a@1", 7, 0, (4, Some(3)), "has 2 writes"),
         ("c,b@5,a@1", 4, 4, (4, Some(3)), "has up to 3 writes"),

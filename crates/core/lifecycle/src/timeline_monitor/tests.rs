@@ -20,7 +20,8 @@ fn monitor(force: ForceTiming) -> TimelineMonitor {
 /// Member 1 on the timeline `a`, without a connection to these other voters.
 fn observed(others: &[u64], leader: Option<u64>) -> Event {
     let member = |id: &u64| {
-        let (name, client_urls, peer_urls) = (String::new(), Vec::new(), vec![id.to_string()]);
+        let (name, client_urls, peer_urls) =
+            (String::new(), vec!["client".into()], vec![id.to_string()]);
         (NodeId(*id), Member { id: *id, peer_urls, is_learner: false, name, client_urls })
     };
     let current = [1].iter().chain(others).map(member).collect();

@@ -38,13 +38,24 @@ fn merged(copies: [&Copy; 2]) -> World {
     world
 }
 
-fn open(world: &World, engine: EngineProgress) -> Result<Opened, Fault> {
+fn open(world: &World, engine: &EngineProgress) -> Result<Opened, Fault> {
     let directory = world.segments()[0].parent().map(Path::to_owned).expect("it has one");
     Wal::open_for_engine(world.files(), &directory, world.segment_bytes, engine)
 }
 
 fn killed_at(applied: u64) -> EngineProgress {
-    EngineProgress { applied, mark: 0, has_stopped_cleanly: false }
+    EngineProgress { applied, term: 1, log_files: Vec::new() }
+}
+
+fn stopped_with(copy: &Copy, applied: u64) -> EngineProgress {
+    EngineProgress {
+        log_files: copy.iter().map(|(path, _)| name(path)).collect(),
+        ..killed_at(applied)
+    }
+}
+
+fn name(path: &Path) -> String {
+    path.file_name().expect("it has one").display().to_string()
 }
 
 fn count_leftovers(world: &World) -> usize {
@@ -56,38 +67,51 @@ fn segments_of_an_earlier_state_are_ignored() {
     for trimmed in 10..=20 {
         let [earlier, later] = two_states(trimmed);
         let world = merged([&earlier, &later]);
-        assert_eq!(open(&world, killed_at(20)).expect("opens").last.index.0, 20);
+        assert_eq!(open(&world, &killed_at(20)).expect("opens").last.index.0, 20);
         assert_eq!((world.segments().len(), count_leftovers(&world)), (later.len(), 0));
         assert_eq!(merged([&earlier, &later]).open().expect("opens").last.index.0, 20);
     }
 }
 
 #[test]
-fn segments_of_a_later_state_are_set_aside_if_they_cannot_belong_to_the_engine() {
-    let stopped = EngineProgress { has_stopped_cleanly: true, ..killed_at(5) };
-    for (trimmed, engine) in
-        [(0, stopped), (6, killed_at(4)), (10, killed_at(4)), (20, killed_at(5))]
-    {
+fn segments_of_a_later_state_are_set_aside_only_after_a_clean_stop() {
+    for trimmed in [0, 6, 10, 20] {
         let [earlier, later] = two_states(trimmed);
         let world = merged([&later, &earlier]);
-        let opened = open(&world, engine).expect("opens");
+        let Err(fault) = open(&world, &killed_at(4)) else { panic!("it opens") };
+        assert!(fault.to_string().contains(&name(&later[later.len() - 1].0)), "{fault}");
+        assert_eq!(count_leftovers(&world), 0);
+
+        let opened = open(&world, &stopped_with(&earlier, 5)).expect("opens");
         assert!(opened.repaired.as_ref().is_some_and(|what| what.contains(".leftover")));
-        assert_eq!(opened.last.index.0, 5);
-        assert!(count_leftovers(&world) > 0);
+        assert!(opened.last.index.0 == 5 && count_leftovers(&world) > 0);
         drop(opened);
-        assert_eq!(open(&world, engine).expect("opens again").last.index.0, 5);
+        assert_eq!(open(&world, &killed_at(5)).expect("opens again").last.index.0, 5);
     }
 }
 
 #[test]
 fn an_old_log_over_a_newer_one_never_hides_entries() {
     let [earlier, later] = two_states(0);
-    let last_name = later.last().and_then(|(path, _)| path.file_name()?.to_str()).expect("a name");
-    let marked = EngineProgress { mark: 6, has_stopped_cleanly: true, ..killed_at(5) };
-    for (engine, names_files) in [(killed_at(4), true), (killed_at(6), false), (marked, false)] {
+    for engine in [killed_at(4), killed_at(6), stopped_with(&later, 20)] {
         let world = merged([&later, &earlier]);
-        let Err(fault @ Fault::Corrupt { .. }) = open(&world, engine) else { panic!("{engine:?}") };
-        assert!(!names_files || fault.to_string().contains(last_name), "{fault}");
+        assert!(matches!(open(&world, &engine), Err(Fault::Corrupt { .. })), "{engine:?}");
         assert_eq!((world.segments().len(), count_leftovers(&world)), (later.len(), 0));
     }
+}
+
+#[test]
+fn the_log_of_another_history_is_not_taken_although_its_indexes_fit() {
+    let restored = World::new(3, 4096);
+    let mut log = restored.create().expect("creates").log;
+    log.append(&[], Some(hard_state(1, 0)))
+        .and_then(|()| log.install(&marker(1, 1)))
+        .expect("works");
+    (2..=8).for_each(|index| store(&mut *log, &[entry(1, index, 10)], Some(hard_state(1, index))));
+    let restored =
+        Vec::from_iter(restored.segments().into_iter().map(|it| (it.clone(), restored.bytes(&it))));
+    let [own, _] = two_states(0);
+    let world = merged([&restored, &own]);
+    assert!(matches!(open(&world, &killed_at(5)), Err(Fault::Corrupt { .. })));
+    assert_eq!(open(&world, &stopped_with(&own, 5)).expect("opens").last.index.0, 5);
 }

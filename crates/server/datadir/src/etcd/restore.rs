@@ -144,9 +144,11 @@ impl Restore {
         let state = HardState { term: FIRST_TERM, ..HardState::default() };
         // The log begins after the marker, so members that join later receive the whole state.
         let begun = log::begin(&mut *opened.log, state, &machine::marker(machine.published()));
+        let applied = machine.published().applied.index;
         drop((opened, machine, backend));
         // The log may be outside the target. It is removed only here, where this call has made it.
-        let finished = begun.and_then(|()| target.finish(&chosen.names));
+        let noted = begun.and_then(|()| write_records(&target.member, &folder, applied));
+        let finished = noted.and_then(|()| target.finish(&chosen.names));
         finished.or_else(|error| remove(&folder).and(Err(error)))
     }
 
@@ -184,6 +186,14 @@ impl Restore {
         let identity = Identity { node, cluster: ids::cluster(current.keys().copied()) };
         Ok((identity, Members { current, removed: BTreeSet::new() }))
     }
+}
+
+/// Writes the files that a member creates later. If the directory is copied over an old one, that
+/// member's files would otherwise stay, and describe another history.
+fn write_records(member: &Path, log: &Path, applied: Index) -> Result<(), Error> {
+    home::HighWaterMark::at(member).raise(applied.0)?;
+    crate::recovery_files::write_blank_timeline(member)?;
+    crate::clean_stop::note(member, log, applied)
 }
 
 /// A snapshot file that is restored.

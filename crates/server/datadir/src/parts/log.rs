@@ -52,7 +52,7 @@ pub trait LogPart: Send + Sync {
     fn open_for_engine(
         &self,
         site: &LogSite<'_>,
-        _engine: EngineProgress,
+        _engine: &EngineProgress,
     ) -> Result<Opened, Fault> {
         self.open(site)
     }
@@ -141,7 +141,7 @@ mod wal {
         fn open_for_engine(
             &self,
             site: &LogSite<'_>,
-            engine: home::EngineProgress,
+            engine: &home::EngineProgress,
         ) -> Result<Opened, Fault> {
             Wal::open_for_engine(files(site), site.directory, SEGMENT_BYTES, engine)
         }

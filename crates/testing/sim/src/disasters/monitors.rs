@@ -62,7 +62,9 @@ impl DisasterRun<'_> {
     pub(super) fn successor_at(&self, at: usize, peer: usize) -> Option<ForkCause> {
         let (own, other) = (self.disk(at), self.reaches(at, peer).then(|| self.disk(peer))?);
         let counts = own.was_led && other.was_led && !own.rejected.contains(&other.history);
-        other.forks.iter().find(|(parent, _)| counts && *parent == own.history).map(|fork| fork.1)
+        let first = other.forks.iter().position(|(parent, _)| counts && *parent == own.history)?;
+        let mut causes = other.forks[first..].iter().map(|(_, cause)| *cause);
+        Some(causes.find(|cause| *cause != ForkCause::Forced).unwrap_or(ForkCause::Forced))
     }
 
     /// Stores a record, and checks the fence that it adds.

@@ -64,7 +64,8 @@ impl DisasterRun<'_> {
     pub(super) fn view(&self, at: usize) -> MemberView {
         let disk = self.disk(at);
         let member = |id: &usize| {
-            let (name, client_urls, peer_urls) = (String::new(), Vec::new(), vec![id.to_string()]);
+            let (name, client_urls, peer_urls) =
+                (String::new(), vec!["client".into()], vec![id.to_string()]);
             (
                 NodeId(*id as u64),
                 Member { id: *id as u64, peer_urls, is_learner: false, name, client_urls },

@@ -23,6 +23,9 @@ const SPARED_REVISIONS_MAX: u64 = 10_000;
 /// Below this share of the quota, a cleared alarm does not return at once.
 const ROOM_PERCENT: u64 = 60;
 
+/// The default of `--max-request-bytes`. One request can raise the alarm on an empty store.
+const REQUEST_BYTES_MAX: u64 = 1536 << 10;
+
 const DISARM: &str = "etcdctl alarm disarm";
 
 /// The space that is left on a member, and how fast it is used.
@@ -79,8 +82,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
 fn no_space_remedy(evidence: &Evidence) -> (String, String) {
     let now = &evidence.now;
     let has_room = |(member, status): (&Member, &MemberStatus)| {
-        let used = counted_bytes(member, status).saturating_mul(100);
-        status.quota_bytes.is_some_and(|quota| used < quota.saturating_mul(ROOM_PERCENT))
+        let used = counted_bytes(member, status).saturating_add(REQUEST_BYTES_MAX);
+        status.quota_bytes.is_some_and(|quota| used < quota / 100 * ROOM_PERCENT)
     };
     if now.up().all(has_room) {
         return ("the quota has room again, so clear the alarm".to_owned(), DISARM.to_owned());
