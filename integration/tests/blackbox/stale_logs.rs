@@ -182,6 +182,26 @@ fn a_complete_copy_starts_over_a_later_state_but_its_log_alone_does_not() {
 }
 
 #[test]
+fn the_copy_of_a_killed_member_keeps_its_writes_over_that_of_a_clean_stop() {
+    let mut cluster = Cluster::start(1);
+    let member = &mut cluster.members[0];
+    let [stopped, killed] = ["stopped", "killed"].map(|it| member.data_dir.with_extension(it));
+    put(member, "first");
+    member.terminate();
+    copy_over(&member.data_dir, &stopped);
+    member.start();
+    fill(member, 2);
+    put(member, "last");
+    member.kill();
+    copy_over(&member.data_dir, &killed);
+    copy_over(&killed, &stopped);
+    assert_eq!(fs::read(stopped.join("member/stopped")).expect("it exists"), b"");
+    member.data_dir = stopped;
+    member.start();
+    check_has(member, "last");
+}
+
+#[test]
 fn a_restore_and_its_undoing_work_as_copies_over_the_other_history() {
     let mut cluster = Cluster::start(1);
     let (etcdctl, listing) = (cluster.own_etcdctl(), cluster.listing());

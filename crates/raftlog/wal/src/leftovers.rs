@@ -4,8 +4,10 @@
 //! earlier or a later state has several chains of segments. Each segment of a chain begins with the
 //! checksum with which the previous one ends.
 //!
-//! 1. A clean stop lists the log's files next to the engine. If the copy has such a list, those
-//!    files are the log.
+//! The log is always a whole chain, so no segment that continues it is ever left out.
+//!
+//! 1. A clean stop lists the log's files next to the engine. If the copy has such a list, the chain
+//!    with the last of those files is the log.
 //! 2. Otherwise the newest chain is the log, unless an older one continues the engine too. That may
 //!    be an old copy or a log that has lost records, so it is refused.
 
@@ -31,14 +33,14 @@ pub(crate) fn find_log(
     names: &[Name],
     engine: Option<&EngineProgress>,
 ) -> Result<Option<CheckedLog>, Fault> {
-    if let Some(engine) = engine {
-        let mut listed = names.to_vec();
-        listed.retain(|name| engine.log_files.contains(&name.to_string()));
-        if let Some(log) = read(directory, &listed)?.filter(|log| log.continues(engine)) {
-            return Ok(Some(log));
-        }
-    }
     let mut chains = chains(directory, names)?;
+    if let Some(engine) = engine
+        && let Some(last) = names.iter().rfind(|name| engine.log_files.contains(&name.to_string()))
+        && let Some(chain) = chains.iter().find(|chain| chain.names.contains(last))
+        && let Some(log) = read(directory, &chain.names)?.filter(|log| log.continues(engine))
+    {
+        return Ok(Some(log));
+    }
     chains.sort_by_key(|chain| chain.names.last().copied());
     let Some((newest, older)) = chains.split_last() else { return Ok(None) };
     let log = read(directory, &newest.names)?;
@@ -81,9 +83,6 @@ fn chains(directory: &Directory, names: &[Name]) -> Result<Vec<Chain>, Fault> {
 
 /// `None` if the segments are no whole log.
 fn read(directory: &Directory, names: &[Name]) -> Result<Option<CheckedLog>, Fault> {
-    if names.is_empty() {
-        return Ok(None);
-    }
     match CheckedLog::read(directory, names) {
         Err(Fault::Corrupt { .. }) => Ok(None),
         read => read.map(Some),

@@ -25,12 +25,16 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use backend::Backend;
 use home::HighWaterMark;
 use lifecycle::Contents;
+use raftlog::Opened;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use units::Index;
 
 use self::note::into_journal;
 use self::owner::check_ours;
+use crate::clean_stop::{self, STOPPED};
 use crate::etcd::separate;
 use crate::{ChosenStores, Error, LogSite};
 
@@ -47,9 +51,6 @@ pub(crate) const FORCE_IDS: &str = "forced-ids";
 
 /// The file of `times_file.rs` in `member`.
 pub(crate) const TIMES: &str = "times";
-
-/// The file of `clean_stop.rs` in `member`.
-pub(crate) const STOPPED: &str = "stopped";
 
 /// Only the owner has access, as with etcd.
 pub(crate) const MODE: u32 = 0o700;
@@ -161,6 +162,36 @@ impl DataDir {
     pub fn write_placeholder(&self) -> Result<(), Error> {
         check_ours(&self.root)?;
         write_placeholder(&self.member)
+    }
+
+    /// Notes that the log and the engine are closed, after the entry with this index.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn note_clean_stop(&self, applied: Index) -> Result<(), Error> {
+        let noted = clean_stop::note(&self.member, &self.log, applied);
+        noted.map_err(|error| refused("cannot write", &self.member.join(STOPPED), &error))
+    }
+
+    /// Durably empties that note. This precedes the first write to the log.
+    ///
+    /// # Errors
+    ///
+    /// When the file system reports an error.
+    pub fn clear_clean_stop(&self) -> Result<(), Error> {
+        let cleared = clean_stop::clear(&self.member);
+        cleared.map_err(|error| refused("cannot write", &self.member.join(STOPPED), &error))
+    }
+
+    /// Opens the log that continues this engine.
+    ///
+    /// # Errors
+    ///
+    /// When the log or the engine cannot be read, or is damaged.
+    pub fn open_log(&self, chosen: &ChosenStores, engine: &dyn Backend) -> Result<Opened, Error> {
+        let progress = clean_stop::engine_progress(&self.member, engine)?;
+        chosen.log.open_for_engine(&self.log_site(), &progress).map_err(Error::Raftlog)
     }
 }
 

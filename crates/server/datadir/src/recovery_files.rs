@@ -114,12 +114,6 @@ impl RecoveryFiles {
     }
 }
 
-/// Writes a record that says nothing into the directory `member`.
-pub(crate) fn write_blank_timeline(member: &Path) -> Result<(), Error> {
-    let text = serde_json::to_string(&TimelineRecord::default()).expect("it is plain data");
-    RecoveryFiles { member: member.into() }.write(TIMELINE, Some(&text))
-}
-
 /// Changes a file without giving up its space.
 fn overwrite(path: &Path, text: &str) -> io::Result<()> {
     let mut file = File::options().write(true).open(path)?;

@@ -101,6 +101,15 @@ fn an_old_log_over_a_newer_one_never_hides_entries() {
 }
 
 #[test]
+fn the_list_of_an_earlier_stop_does_not_shorten_the_log() {
+    let [earlier, later] = two_states(0);
+    let mut stray = later[0].clone();
+    stray.0.set_file_name("0000000000000063-0000000000000063.wal");
+    let world = merged([&vec![stray], &later]);
+    assert_eq!(open(&world, &stopped_with(&earlier, 5)).expect("opens").last.index.0, 20);
+}
+
+#[test]
 fn the_log_of_another_history_is_not_taken_although_its_indexes_fit() {
     let restored = World::new(3, 4096);
     let mut log = restored.create().expect("creates").log;

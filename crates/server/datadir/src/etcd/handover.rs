@@ -22,9 +22,10 @@ use std::path::{Path, PathBuf};
 
 use super::exchange::{former_files, move_entries, names};
 use super::{DB, WAL, snap_folder, wal_folder};
+use crate::clean_stop::STOPPED;
 use crate::directory::{
-    COMMITTED, FORCE_IDS, FORCE_TOKEN, LEAVING, STOPPED, TIMELINE, TIMES, log_folder, refused,
-    sync, write_placeholder,
+    COMMITTED, FORCE_IDS, FORCE_TOKEN, LEAVING, TIMELINE, TIMES, log_folder, refused, sync,
+    write_placeholder,
 };
 use crate::target::{create, remove};
 use crate::{Error, PartNames};

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use backend::Backend;
 use bolt::digest;
+use lifecycle::fencing::TimelineRecord;
 use raftlog::Identity;
 use state::{CommonVersion, Level, Machine, Member, Members, database};
 use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
@@ -18,10 +19,10 @@ use super::database::{Database, NEWEST};
 use super::inspect::check_digest;
 use super::parallel::in_parallel;
 use crate::convert::{check_keeps, site};
-use crate::directory::{log_folder, refused, sync_path};
+use crate::directory::{TIMELINE, log_folder, refused, sync_path};
 use crate::progress::Tell;
 use crate::target::{Target, make, parent, remove};
-use crate::{ChosenStores, Error, Progress, log, machine};
+use crate::{ChosenStores, Error, Progress, clean_stop, log, machine};
 
 /// The niceness of the thread that computes the SHA-256. Writing the engine keeps two cores busy,
 /// and comparing it only one. With two cores, the hash therefore takes the time that is left over.
@@ -192,8 +193,13 @@ impl Restore {
 /// member's files would otherwise stay, and describe another history.
 fn write_records(member: &Path, log: &Path, applied: Index) -> Result<(), Error> {
     home::HighWaterMark::at(member).raise(applied.0)?;
-    crate::recovery_files::write_blank_timeline(member)?;
-    crate::clean_stop::note(member, log, applied)
+    let write = || {
+        let timeline = fs::File::create(member.join(TIMELINE))?;
+        serde_json::to_writer(&timeline, &TimelineRecord::default())?;
+        timeline.sync_all()?;
+        clean_stop::note(member, log, applied)
+    };
+    write().map_err(|error| refused("cannot write to", member, &error))
 }
 
 /// A snapshot file that is restored.
