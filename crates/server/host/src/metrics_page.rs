@@ -109,6 +109,7 @@ impl MetricsPage {
         page.add("etcdd_engine_memory_bytes", &[], engine.memory_bytes);
         if let Some(disk) = self.free_space.fullest() {
             page.add("etcdd_disk_free_bytes", &[], disk.free);
+            page.add("etcdd_disk_space_low", &[], u64::from(!self.free_space.is_ample()));
             page.add("etcdd_disk_total_bytes", &[], disk.total);
         }
         // The engine's files may not contain the newest writes yet.

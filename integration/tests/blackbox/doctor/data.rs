@@ -72,6 +72,10 @@ fn a_disk_with_little_free_space_is_found() {
     Report::wait_for(&etcdctl, &flags, &["!disk-filling"]);
     disk.fill();
     let report = Report::wait_for(&etcdctl, &flags, &["disk-filling m0"]);
+    harness::until("writes are refused", || {
+        let report = Report::wait_for(&etcdctl, &flags, &["disk-filling m0"]);
+        report.finding("disk-filling")["severity"] == "critical"
+    });
     let directory = cluster.members[0].data_dir.to_str().expect("the path is text");
     let usage = paste(&report.command("disk-filling", "df", &[("DATA_DIRECTORY", directory)]));
     assert!(usage.contains("tmpfs"), "{usage}");

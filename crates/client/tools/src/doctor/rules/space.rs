@@ -61,7 +61,12 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
         let check = format!("the free disk space of {}", unknown.join(", "));
         report.skip(check, "it is not among the metrics");
     }
-    let finding = Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out");
+    let finding = if disks.iter().any(|disk| refuses_writes(disk.member)) {
+        let summary = "a member refuses writes because its disk is nearly full";
+        Finding::new(Check::DiskFilling, Severity::Critical, summary)
+    } else {
+        Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out")
+    };
     let advice = format!(
         "enlarge the disk, or remove other files from it; or discard old history for good with \
          `{compaction}`"
@@ -174,13 +179,18 @@ fn disk<'a>(
 ) -> Option<Reserve<'a>> {
     let disks = member.metrics.as_ref()?.series("etcdd_disk_free_bytes");
     let free_bytes = disks.iter().map(|series| series.value as u64).min()?;
+    let effect = if refuses_writes(member) { ", and refuses writes" } else { "" };
     Some(Reserve {
         member,
         free_bytes,
         bytes_per_s: growth(evidence, member),
-        state: format!("has {} free on its disk", format_size(free_bytes)),
-        is_low: free_bytes < thresholds.disk_free_bytes,
+        state: format!("has {} free on its disk{effect}", format_size(free_bytes)),
+        is_low: free_bytes < thresholds.disk_free_bytes || refuses_writes(member),
     })
+}
+
+fn refuses_writes(member: &Member) -> bool {
+    member.metrics.as_ref().and_then(|it| it.value("etcdd_disk_space_low")) == Some(1.0)
 }
 
 /// States the smallest reserve, and adds the finding if a reserve is low or ends soon.
