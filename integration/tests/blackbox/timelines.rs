@@ -73,13 +73,28 @@ fn a_force_ends_a_majority_which_says_what_it_has_written() {
 }
 
 #[test]
-fn a_forced_learner_ends_the_cluster_too() {
-    let mut cluster = start(&["--strict-reconfig-check=false"]);
-    let learner = cluster.grow(Joining::AsLearner);
-    wait_for_record(&cluster.members[learner]);
-    force(&mut cluster.members[learner]);
-    for member in &mut cluster.members[..learner] {
-        assert!(last_words(member).contains("has no writes to keys that the successor lacks"));
+fn a_forced_learner_ends_only_a_cluster_that_was_down() {
+    for is_down in [false, true] {
+        let mut cluster = start(&["--strict-reconfig-check=false"]);
+        let learner = cluster.grow(Joining::AsLearner);
+        wait_for_record(&cluster.members[learner]);
+        for voter in &cluster.members[..learner] {
+            let record = || fs::read_to_string(voter.data_dir.join(RECORD)).expect("it exists");
+            let has_learner =
+                |it: String| it.contains(r#""learners":[""#) && it.contains(r#""unstarted":[]"#);
+            until("the learner is recorded", || has_learner(record()));
+        }
+        if is_down {
+            cluster.members[..learner].iter_mut().for_each(Member::kill);
+            force(&mut cluster.members[learner]);
+            cluster.members[0].fail_to_start(&[FENCED, "was forced from"]);
+        } else {
+            force(&mut cluster.members[learner]);
+            cluster.members[learner].wait_for_log(&[CONFLICT]);
+            cluster.members[..learner].iter_mut().for_each(Member::kill);
+            cluster.start_these(&[0, 1]);
+            put(&cluster.members[0], "original");
+        }
     }
 }
 

@@ -1,14 +1,15 @@
 //! What a member does when a peer URL runs a successor: a cluster that was forced or restored
 //! from the member's own timeline.
 //!
-//! | the successor left by | at the URL of | the member |
-//! |---|---|---|
-//! | a force | any member | is fenced at once, even with a quorum |
-//! | a restore | a voter | is fenced if it is starting or has lost its quorum |
-//! | a restore that has coexisted with a quorum | | reports the conflict, and is never fenced |
+//! | the successor left by | the member |
+//! |---|---|
+//! | forcing a voter | is fenced at once, even with a quorum |
+//! | a restore | is fenced if it is starting or has lost its quorum |
+//! | a restore that has coexisted with a quorum | reports the conflict, and is never fenced |
 //!
-//! A successor counts as restored if any step since the member's timeline was a restore. Forcing a
-//! restored snapshot is a restore, and so is restoring the snapshot of a forced copy.
+//! Only forcing a voter ends a working cluster, as in etcd. Every other successor counts as
+//! restored: a forced learner, a restored snapshot that was forced, and the restored snapshot of a
+//! forced copy. A snapshot at a learner's URL is a drill, and fences nobody.
 //!
 //! Only a dialed URL counts that the successor claims, and at which a member has run. So a copy
 //! cannot fence a member by calling it, by listening on the port of a stopped voter, or because an
@@ -160,7 +161,7 @@ impl TimelineRecord {
     ) -> Vec<TimelineId> {
         let relation = self.timeline.compare(&other.timeline);
         let is_other = other.cluster != self.cluster || relation.differs();
-        let branch = match self.departure(&other.timeline) {
+        let branch = match self.departure(other) {
             Some(Departure { restore: Some(branch), .. }) => Some(branch),
             None if sites == RestoreSites::AllMembers
                 && is_other
@@ -194,7 +195,7 @@ impl TimelineRecord {
 
     /// Whether the other side was restored from this timeline, and is known to coexist with it.
     pub(crate) fn coexists_with(&self, report: &TimelineReport) -> bool {
-        let restore = self.departure(&report.timeline).and_then(|it| it.restore);
+        let restore = self.departure(report).and_then(|it| it.restore);
         restore.is_some_and(|branch| self.forks.coexisting.contains(&branch))
     }
 
@@ -266,29 +267,31 @@ impl TimelineRecord {
     }
 
     fn successor_at(&self, url: &String, report: &TimelineReport) -> Option<Fence> {
-        let Departure { revision, restore } = self.departure(&report.timeline)?;
+        let Departure { revision, restore, is_forced } = self.departure(report)?;
         let is_claimed = report.peer_urls.contains(url) && !self.unstarted.contains(url);
         let successor = report.timeline.id.filter(|_| is_claimed)?;
-        if let Some(branch) = restore {
+        if let Some(branch) = restore.filter(|_| !is_forced) {
             let fence = Fence::of_restore(url.clone(), successor, revision, branch);
             return self.voters.contains(url).then_some(fence);
         }
         let mut positions = report.forks.forced_after.iter();
         let last = positions.find(|it| Some(it.0) == self.timeline.id).map(|it| (it.1, it.2));
-        let fence = Fence::of_force(url.clone(), successor, revision, last);
+        let fence = Fence::of_force(url.clone(), successor, revision, last, restore);
         self.member_urls().any(|it| it == url).then_some(fence)
     }
 
-    /// How another timeline has left this one. A restored member without an ID has never had a
+    /// How another member has left this timeline. A restored member without an ID has never had a
     /// leader, and may never get one.
-    fn departure(&self, other: &Timeline) -> Option<Departure> {
+    fn departure(&self, other: &TimelineReport) -> Option<Departure> {
         let own = self.timeline.id?;
-        let steps = Vec::from_iter(lineage(other).zip(&other.ancestors));
+        let steps = Vec::from_iter(lineage(&other.timeline).zip(&other.timeline.ancestors));
         let steps = &steps[..=steps.iter().position(|(_, fork)| fork.parent == own)?];
         let restore = steps.iter().rfind(|(_, fork)| fork.cause != ForkCause::Forced);
+        let is_learner = other.peer_urls.iter().any(|url| self.learners.contains(url));
         Some(Departure {
             revision: steps.iter().map(|(_, fork)| fork.revision).min()?,
-            restore: restore.map(|(branch, _)| *branch),
+            restore: restore.or(steps.last().filter(|_| is_learner)).map(|(branch, _)| *branch),
+            is_forced: restore.is_none(),
         })
     }
 }
@@ -297,8 +300,10 @@ impl TimelineRecord {
 struct Departure {
     /// The lowest revision from which a step has continued.
     revision: i64,
-    /// The timeline that the first restore has begun; `None` if all steps were forces.
+    /// The timeline under which the successor counts as restored; `None` for a forced voter.
     restore: Option<TimelineId>,
+    /// Whether all steps were forces.
+    is_forced: bool,
 }
 
 /// Whether a member believes a peer that says that it was removed. `--force-new-cluster` removes

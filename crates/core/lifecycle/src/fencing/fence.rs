@@ -12,8 +12,10 @@ use units::{Index, Term};
 pub struct Fence {
     url: String,
     successor: TimelineId,
-    /// The timeline that a restore has begun; `None` after a force.
+    /// The timeline that a restore or a forced learner has begun; `None` for a forced voter.
     restore: Option<TimelineId>,
+    #[serde(default)]
+    is_forced: bool,
     /// The successor's revision when it left this member's timeline.
     fork_revision: Option<i64>,
     /// The term and the index of the last entry that a force has kept.
@@ -52,9 +54,10 @@ impl Fence {
         successor: TimelineId,
         revision: i64,
         forced_after: Option<(u64, u64)>,
+        restore: Option<TimelineId>,
     ) -> Self {
         let fork_revision = Some(revision);
-        Self { url, successor, restore: None, fork_revision, forced_after, writes: None }
+        Self { url, successor, restore, is_forced: true, fork_revision, forced_after, writes: None }
     }
 
     pub(super) fn of_restore(
@@ -63,7 +66,7 @@ impl Fence {
         revision: i64,
         branch: TimelineId,
     ) -> Self {
-        Self { restore: Some(branch), ..Self::of_force(url, successor, revision, None) }
+        Self { is_forced: false, ..Self::of_force(url, successor, revision, None, Some(branch)) }
     }
 
     /// The fence of a restore by `etcdd init` whose timeline does not show its origin.
@@ -81,7 +84,7 @@ impl Fence {
         self.successor
     }
 
-    /// The timeline that the restore has begun; `None` unless a restore has caused the fence.
+    /// The timeline that the restore has begun; `None` unless the successor counts as restored.
     #[must_use]
     pub fn restore(&self) -> Option<TimelineId> {
         self.restore
@@ -114,10 +117,10 @@ impl Fence {
 
 impl fmt::Display for Fence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cause = match (self.restore, self.fork_revision) {
-            (Some(_), _) => "restored",
-            (None, Some(_)) => "forced",
-            (None, None) => "restored or forced",
+        let cause = match (self.is_forced, self.restore) {
+            (true, _) => "forced",
+            (false, Some(_)) => "restored",
+            (false, None) => "restored or forced",
         };
         write!(
             f,

@@ -48,6 +48,16 @@ fn a_successor_is_forced_only_if_no_step_since_the_members_timeline_was_a_restor
 }
 
 #[test]
+fn a_forced_learner_counts_as_a_restore() {
+    let fence = fence_at("learner", "d,c@7,b@5,a@1").unwrap();
+    assert_eq!(fence.restore(), Some(TimelineId(0xc)));
+    assert!(fence.to_string().contains("was forced from"), "{fence}");
+    let (mut record, forced) = (record(), [report("learner", "c,b@5,a@1")]);
+    record.note_coexisting(record.restore_ids(&forced[0].1, RestoreSites::Voters));
+    assert_eq!(record.examine(&forced, None), None);
+}
+
+#[test]
 fn a_copy_that_only_listens_at_a_voters_url_does_not_fence() {
     let (_, copy) = report("elsewhere", "c,b@5,a@1");
     assert_eq!(record().examine(&[("voter".into(), copy)], None), None);

@@ -61,10 +61,13 @@ impl RepeatedForce {
         let is_silent = |voter: &Member| {
             pings.get(&NodeId(voter.id)).is_some_and(|ping| ping.since(WAIT).is_some())
         };
+        let is_learner = members.get(&observed.view.identity.node).is_some_and(|it| it.is_learner);
         let reason = if voters.iter().any(|voter| self.responded.contains(&NodeId(voter.id))) {
             "another voter responds"
         } else if now < WAIT {
             return ForceProgress::Waiting;
+        } else if is_learner {
+            "this member is a learner"
         } else if voters.is_empty() {
             "this member is the only voter"
         } else if observed.leader.is_some() || voters.iter().any(is_new) {

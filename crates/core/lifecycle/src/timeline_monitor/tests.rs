@@ -96,6 +96,15 @@ fn a_paused_member_asks_again_before_it_forces() {
 }
 
 #[test]
+fn a_learner_ignores_a_repeated_flag() {
+    let Event::Observed(mut learner) = observed(&[2], None) else { unreachable!() };
+    Arc::make_mut(&mut learner.view.members).current.get_mut(&NodeId(1)).unwrap().is_learner = true;
+    let second =
+        |at| [(at, Event::Observed(learner.clone())), (at, Event::Pinged(NodeId(2), false))];
+    assert_eq!(end(ForceTiming::IfAlone, (0..20).flat_map(second).collect()), None);
+}
+
+#[test]
 fn a_voter_that_is_added_during_the_wait_is_not_removed() {
     let mut events = vec![(0, observed(&[], Some(1)))];
     events.extend(

@@ -11,9 +11,10 @@ use crate::inspect::escape;
 
 const ADVICE: &str = "choose the side to keep, and send all clients there; stop the other side's \
     members, and save their data with `etcdutl snapshot save --data-dir DIR other.db`; the command \
-    below lists the keys to copy back; move their data directories away, and add them again; if a \
-    member that you keep is fenced, run `etcdutl unfence --data-dir DIR`; if backups are refused \
-    afterwards, save one with --new-cluster";
+    below lists the keys to copy back; move their data directories away, remove them if they are \
+    still listed, and add them again; if a member that you keep is fenced, run \
+    `etcdutl unfence --data-dir DIR`; if backups are refused afterwards, save one with \
+    --new-cluster";
 
 /// The findings whose advice changes neither data nor members.
 const SAFE_ADVICE: [Check; 5] = [
