@@ -90,7 +90,10 @@ fn a_forced_learner_ends_only_a_cluster_that_was_down() {
             cluster.members[0].fail_to_start(&[FENCED, "was forced from"]);
         } else {
             force(&mut cluster.members[learner]);
-            cluster.members[learner].wait_for_log(&[CONFLICT]);
+            until("the learner knows that the cluster has survived", || {
+                let record = fs::read_to_string(cluster.members[learner].data_dir.join(RECORD));
+                record.expect("it exists").contains(r#""coexisting":[""#)
+            });
             cluster.members[..learner].iter_mut().for_each(Member::kill);
             cluster.start_these(&[0, 1]);
             put(&cluster.members[0], "original");

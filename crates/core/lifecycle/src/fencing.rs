@@ -8,8 +8,9 @@
 //! | a restore that has coexisted with a quorum | reports the conflict, and is never fenced |
 //!
 //! Only forcing a voter ends a working cluster, as in etcd. Every other successor counts as
-//! restored: a forced learner, a restored snapshot that was forced, and the restored snapshot of a
-//! forced copy. A snapshot at a learner's URL is a drill, and fences nobody.
+//! restored: a restored snapshot that was forced, the restored snapshot of a forced copy, and a
+//! forced learner, whose timeline has the form of a restore. A snapshot at a learner's URL is a
+//! drill, and fences nobody.
 //!
 //! Only a dialed URL counts that the successor claims, and at which a member has run. So a copy
 //! cannot fence a member by calling it, by listening on the port of a stopped voter, or because an
@@ -161,7 +162,7 @@ impl TimelineRecord {
     ) -> Vec<TimelineId> {
         let relation = self.timeline.compare(&other.timeline);
         let is_other = other.cluster != self.cluster || relation.differs();
-        let branch = match self.departure(other) {
+        let branch = match self.departure(&other.timeline) {
             Some(Departure { restore: Some(branch), .. }) => Some(branch),
             None if sites == RestoreSites::AllMembers
                 && is_other
@@ -195,7 +196,7 @@ impl TimelineRecord {
 
     /// Whether the other side was restored from this timeline, and is known to coexist with it.
     pub(crate) fn coexists_with(&self, report: &TimelineReport) -> bool {
-        let restore = self.departure(report).and_then(|it| it.restore);
+        let restore = self.departure(&report.timeline).and_then(|it| it.restore);
         restore.is_some_and(|branch| self.forks.coexisting.contains(&branch))
     }
 
@@ -267,31 +268,30 @@ impl TimelineRecord {
     }
 
     fn successor_at(&self, url: &String, report: &TimelineReport) -> Option<Fence> {
-        let Departure { revision, restore, is_forced } = self.departure(report)?;
+        let Departure { revision, restore } = self.departure(&report.timeline)?;
         let is_claimed = report.peer_urls.contains(url) && !self.unstarted.contains(url);
         let successor = report.timeline.id.filter(|_| is_claimed)?;
-        if let Some(branch) = restore.filter(|_| !is_forced) {
+        let mut positions = report.forks.forced_after.iter();
+        let last = positions.find(|it| Some(it.0) == self.timeline.id).map(|it| (it.1, it.2));
+        // A forced learner knows the end of its log, which a restored member does not.
+        if let Some(branch) = restore.filter(|_| last.is_none()) {
             let fence = Fence::of_restore(url.clone(), successor, revision, branch);
             return self.voters.contains(url).then_some(fence);
         }
-        let mut positions = report.forks.forced_after.iter();
-        let last = positions.find(|it| Some(it.0) == self.timeline.id).map(|it| (it.1, it.2));
         let fence = Fence::of_force(url.clone(), successor, revision, last, restore);
         self.member_urls().any(|it| it == url).then_some(fence)
     }
 
-    /// How another member has left this timeline. A restored member without an ID has never had a
+    /// How another timeline has left this one. A restored member without an ID has never had a
     /// leader, and may never get one.
-    fn departure(&self, other: &TimelineReport) -> Option<Departure> {
+    fn departure(&self, other: &Timeline) -> Option<Departure> {
         let own = self.timeline.id?;
-        let steps = Vec::from_iter(lineage(&other.timeline).zip(&other.timeline.ancestors));
+        let steps = Vec::from_iter(lineage(other).zip(&other.ancestors));
         let steps = &steps[..=steps.iter().position(|(_, fork)| fork.parent == own)?];
         let restore = steps.iter().rfind(|(_, fork)| fork.cause != ForkCause::Forced);
-        let is_learner = other.peer_urls.iter().any(|url| self.learners.contains(url));
         Some(Departure {
             revision: steps.iter().map(|(_, fork)| fork.revision).min()?,
-            restore: restore.or(steps.last().filter(|_| is_learner)).map(|(branch, _)| *branch),
-            is_forced: restore.is_none(),
+            restore: restore.map(|(branch, _)| *branch),
         })
     }
 }
@@ -300,10 +300,8 @@ impl TimelineRecord {
 struct Departure {
     /// The lowest revision from which a step has continued.
     revision: i64,
-    /// The timeline under which the successor counts as restored; `None` for a forced voter.
+    /// The timeline that the first restore has begun; `None` if all steps have forced voters.
     restore: Option<TimelineId>,
-    /// Whether all steps were forces.
-    is_forced: bool,
 }
 
 /// Whether a member believes a peer that says that it was removed. `--force-new-cluster` removes

@@ -48,13 +48,16 @@ fn a_successor_is_forced_only_if_no_step_since_the_members_timeline_was_a_restor
 }
 
 #[test]
-fn a_forced_learner_counts_as_a_restore() {
-    let fence = fence_at("learner", "d,c@7,b@5,a@1").unwrap();
-    assert_eq!(fence.restore(), Some(TimelineId(0xc)));
-    assert!(fence.to_string().contains("was forced from"), "{fence}");
-    let (mut record, forced) = (record(), [report("learner", "c,b@5,a@1")]);
-    record.note_coexisting(record.restore_ids(&forced[0].1, RestoreSites::Voters));
-    assert_eq!(record.examine(&forced, None), None);
+fn a_forced_learner_counts_as_a_restore_at_any_url() {
+    for url in ["learner", "voter"] {
+        let (mut record, mut forced) = (record(), [report(url, "c,b@5+0,a@1")]);
+        forced[0].1.forks.forced_after.push((TimelineId(0xb), 3, 9));
+        let fence = record.examine(&forced, None).unwrap();
+        assert_eq!(fence.restore(), Some(TimelineId(0xc)));
+        assert!(fence.to_string().contains("was forced from"), "{fence}");
+        record.note_coexisting(record.restore_ids(&forced[0].1, RestoreSites::Voters));
+        assert_eq!(record.examine(&forced, None), None);
+    }
 }
 
 #[test]
@@ -115,7 +118,9 @@ fn the_fence_says_whether_the_member_has_writes_that_the_successor_lacks() {
         ("c,b@5,a@1", 7, 0, (4, None), "has at least 2 writes"),
     ] {
         let mut successor = report("voter", timeline);
-        successor.1.forks.forced_after.push((TimelineId(0xb), 3, 20));
+        if !timeline.contains('+') {
+            successor.1.forks.forced_after.push((TimelineId(0xb), 3, 20));
+        }
         let mut fence = record().examine(&[successor], None).unwrap();
         let (last_term, term_at_index) = (Term(terms.0), terms.1.map(Term));
         fence.count_writes(DataExtent { revision, unapplied_writes, last_term, term_at_index });

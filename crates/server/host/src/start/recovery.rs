@@ -48,13 +48,21 @@ pub(crate) fn force_new_cluster(
     // This happens before the node starts, so that it never follows a leader of the old cluster.
     apply_all(opened, machine, config)?;
     // The fork point is known only after the last entry.
-    fork(opened, machine, config)
+    // Only forcing a voter ends a working cluster. The timeline says so, because the old members
+    // cannot know who was forced, and its text form has no room for a third cause.
+    let cause = if member.is_learner { ForkCause::Restored(0) } else { ForkCause::Forced };
+    fork(opened, machine, config, cause)
 }
 
 /// Starts a timeline, unless the cluster has none.
-fn fork(opened: &mut Opened, machine: &mut Machine, config: &Config) -> Result<(), StopReason> {
+fn fork(
+    opened: &mut Opened,
+    machine: &mut Machine,
+    config: &Config,
+    cause: ForkCause,
+) -> Result<(), StopReason> {
     let state = Arc::clone(machine.published());
-    let timeline = state.timeline().fork(state.snapshot.revision().0, ForkCause::Forced);
+    let timeline = state.timeline().fork(state.snapshot.revision().0, cause);
     let Some(version) = state.cluster_version.filter(|_| !timeline.is_unknown()) else {
         return Ok(());
     };
