@@ -1,5 +1,6 @@
 //! What faults and operators do to the machines.
 
+use lifecycle::force::LastStart;
 use recovery::ForkCause;
 
 use super::{DisasterRun, DiskImage, PRODUCTION};
@@ -8,7 +9,7 @@ impl DisasterRun<'_> {
     /// Causes a random event, and returns its name.
     pub(super) fn disturb(&mut self, at: usize) -> &'static str {
         let (host, random) = (&mut self.hosts[at], &mut self.random);
-        match random.below(13) {
+        match random.below(14) {
             0 | 1 => {
                 host.is_partitioned = random.permille(400);
                 if host.is_partitioned { "partitioned" } else { "connected" }
@@ -51,6 +52,14 @@ impl DisasterRun<'_> {
                     disk.rejected.insert(disk.fenced_by);
                 }
                 "unfenced"
+            }
+            // Other events rarely leave a flag on a member that has other voters again.
+            11 if at < PRODUCTION && host.process.is_some() => {
+                (host.process, host.is_partitioned) = (None, true);
+                (host.has_force_flag, host.is_force_wanted) = (true, false);
+                let (token, peer_urls) = ("t1".into(), at.to_string());
+                self.disk_mut(at).force.last_start = LastStart::WithFlag { token, peer_urls };
+                "restarted alone, with a leftover force flag"
             }
             _ => {
                 host.process = None;
