@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use lifecycle::StopReason;
-use lifecycle::fencing::{TimelineRecord, TimelineReport};
+use lifecycle::fencing::{Fence, TimelineRecord, TimelineReport};
 use lifecycle::force::WAIT;
 use lifecycle::timeline_monitor::{Effect, Event, Observation};
 use recovery::ForkCause;
@@ -74,7 +74,9 @@ impl DisasterRun<'_> {
         record: TimelineRecord,
     ) -> Result<(), Violation> {
         let own = self.disk(at);
-        if let Some(fence) = record.fence().filter(|_| own.record.fence().is_none()) {
+        // The fence of a force replaces that of a restore.
+        let former = own.record.fence().map(Fence::restore);
+        if let Some(fence) = record.fence().filter(|it| former != Some(it.restore())) {
             let peer = fence.url().parse().expect("a URL is a machine's number");
             ensure!(peer < PRODUCTION, "the copy on machine {peer} fences machine {at}");
             // The record of a member that has crashed may be behind its data.
