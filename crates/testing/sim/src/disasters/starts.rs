@@ -191,15 +191,11 @@ impl DisasterRun<'_> {
                 && self.disk(peer).history == own.history
                 && self.quorum_of(peer).is_some()
         };
-        // A restore that one cluster has survived is a mistake, so it fences no ancestor either.
-        let may_coexist = |peer| {
-            let mut forks = self.disk(peer).forks.iter().skip_while(|it| it.0 != own.history);
-            forks.any(|it| self.survivors.contains(&it.0)) || (0..MACHINES).any(is_led)
-        };
+        let may_coexist = self.survivors.contains(&own.history) || (0..MACHINES).any(is_led);
         for peer in (0..MACHINES).filter(|peer| own.record.voters.contains(&peer.to_string())) {
             let cause = self.successor_at(at, peer).filter(|_| own.record.timeline == own.timeline);
             ensure!(
-                cause.is_none_or(|cause| cause != ForkCause::Forced && may_coexist(peer)),
+                cause.is_none_or(|cause| cause != ForkCause::Forced && may_coexist),
                 "machine {at} starts next to its successor on machine {peer}"
             );
         }
