@@ -6,7 +6,7 @@
 //! | the flag | the member |
 //! |---|---|
 //! | is new, or comes with the token | forces, and replaces the token |
-//! | is repeated | starts as usual; it forces if no other voter responds within [`WAIT`] |
+//! | is repeated | starts as usual; a voter forces if no other responds within [`WAIT`] |
 //! | is repeated, and [acts once](ForceFlag::acts_once) | starts as usual |
 //! | is repeated at another peer URL | refuses if it has other voters; otherwise it forces |
 //! | has an ID that an earlier start had | starts as usual |

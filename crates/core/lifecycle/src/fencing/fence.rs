@@ -14,6 +14,7 @@ pub struct Fence {
     successor: TimelineId,
     /// The timeline that a restore or a forced learner has begun; `None` for a forced voter.
     restore: Option<TimelineId>,
+    /// Whether a voter or a learner was forced. It only chooses the words of the message.
     #[serde(default)]
     is_forced: bool,
     /// The successor's revision when it left this member's timeline.
