@@ -71,9 +71,18 @@ pub(crate) fn read(tree: &Path, flush_id: u64) -> Result<Vec<Change>, Fault> {
 
 /// Creates an empty redo file if there is none. A copy of the directory then replaces the redo file
 /// of a later state, whose records would still be valid.
-pub(crate) fn reserve_name(tree: &Path) {
-    // The file may exist. Without it, a member only refuses such a copy.
-    let _ = File::create_new(tree.join(NAME));
+pub(crate) fn reserve_name(tree: &Path) -> Result<(), Fault> {
+    use io::ErrorKind::{
+        AlreadyExists, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull,
+    };
+
+    let path = tree.join(NAME);
+    File::create_new(&path).map(drop).or_else(|error| match error.kind() {
+        AlreadyExists => Ok(()),
+        // The data must stay readable. Without the file, a member only refuses such a copy.
+        PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull => Ok(()),
+        _ => Err(fault::io("creating", &path, &error)),
+    })
 }
 
 /// Empties a redo file that a flush has made obsolete, so that deleted values do not stay in it.

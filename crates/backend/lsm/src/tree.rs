@@ -88,6 +88,7 @@ impl Tree {
         let (manifest, listed) = Manifest::open(folder.place.path())?;
         let runs = stack(folder.open(&listed)?);
         let redone = manifest.flush_id.map(|id| redo::read(folder.place.path(), id)).transpose()?;
+        redo::reserve_name(folder.place.path())?;
         let tree = Self::with_files(folder, manifest, runs, merging);
         tree.insert(redone.unwrap_or_default());
         Ok(tree)
@@ -99,6 +100,7 @@ impl Tree {
         fs::create_dir_all(&files).map_err(|error| fault::io("creating", &files, &error))?;
         let mut manifest = Manifest::new(folder.place.path());
         manifest.write(&[])?;
+        redo::reserve_name(folder.place.path())?;
         Ok(Self::with_files(folder, manifest, Vec::new(), merging))
     }
 
@@ -108,7 +110,6 @@ impl Tree {
         runs: Vec<Vec<File>>,
         merging: Merging,
     ) -> Self {
-        redo::reserve_name(folder.place.path());
         let highest = runs.iter().flatten().map(|file| file.get_highest_seqno()).max();
         let (next, active) = (highest.unwrap_or(FILLED) + 1, Arc::new(Memtable::new()));
         let state = State::new(vec![active.clone()], runs, next, folder.clone());
