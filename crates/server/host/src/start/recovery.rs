@@ -32,13 +32,23 @@ pub(crate) fn force_new_cluster(
     config: &Config,
 ) -> Result<(), StopReason> {
     let own = opened.identity.node;
-    let (members, kept) = last_members(opened, machine.published(), config.state.learners_max)?;
+    let (members, mut kept) = last_members(opened, machine.published(), config.state.learners_max)?;
     let Some(member) = members.current.get(&own) else {
         return Err(StopReason::Unfit(format!(
             "cannot force a new cluster: member {own} has not received the data of its cluster; \
              use the data directory of another member"
         )));
     };
+    // Only forcing a voter ends a working cluster. The text form of a timeline has no room for a
+    // third cause, so a learner forks like a restore. It does so before its promotion, because the
+    // repetition of an interrupted force would take it for a voter.
+    if member.is_learner {
+        // The empty entry replaces those that are not kept.
+        commit(opened, kept, [(EntryKind::Normal, Bytes::new())])?;
+        apply_all(opened, machine, config)?;
+        fork(opened, machine, config, ForkCause::Restored(0))?;
+        kept = opened.last.index;
+    }
     // The promotion comes first, because the last voter cannot be removed.
     let promotion = member.is_learner.then_some(MemberChange::Promote { id: own });
     let others = members.current.keys().filter(|id| **id != own);
@@ -48,10 +58,7 @@ pub(crate) fn force_new_cluster(
     // This happens before the node starts, so that it never follows a leader of the old cluster.
     apply_all(opened, machine, config)?;
     // The fork point is known only after the last entry.
-    // Only forcing a voter ends a working cluster. The timeline says so, because the old members
-    // cannot know who was forced, and its text form has no room for a third cause.
-    let cause = if member.is_learner { ForkCause::Restored(0) } else { ForkCause::Forced };
-    fork(opened, machine, config, cause)
+    if member.is_learner { Ok(()) } else { fork(opened, machine, config, ForkCause::Forced) }
 }
 
 /// Starts a timeline, unless the cluster has none.

@@ -1,8 +1,9 @@
 //! A member that forces a new cluster, from each state in which a crash can leave its log.
 
 use host::Ending;
+use recovery::ForkCause;
 use state::{Member, MemberChange};
-use units::{Entry, EntryKind, NodeId};
+use units::{Entry, EntryKind, HardState, Index, NodeId};
 
 use crate::world::{World, local, member, put, read, until, until_idle, write};
 
@@ -95,4 +96,35 @@ async fn a_learner_becomes_the_voter_if_it_has_data() {
     world.kill(OWN);
     world.kill(id);
     recover(&mut world, id).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_force_of_a_learner_is_not_repeated_as_that_of_a_voter() {
+    let (mut world, id) = (World::new(1), NodeId(2));
+    until(world.member(OWN), "the timeline", |seen| seen.timeline().id.is_some()).await;
+    until_idle(world.member(OWN)).await;
+    let learner = Member { is_learner: true, ..member(id) };
+    world.member(OWN).change(MemberChange::Add(learner)).await.expect("it is added");
+    world.join(id);
+    until(world.member(id), "the change", |seen| seen.conf_state.contains(id)).await;
+    let before = world.member(id).published().applied.index;
+    world.kill(OWN);
+    world.kill(id);
+    world.adjust(|config| config.force_new_cluster = true);
+    world.start(id);
+    world.kill(id);
+    let forced = world.seats[&id].log.open().expect("the member is stopped");
+    let entries = forced.log.reader().read(Index(1), forced.last.index, usize::MAX).unwrap();
+
+    for (at, last) in entries.iter().enumerate().filter(|(_, entry)| entry.index > before) {
+        world.seat_empty(id);
+        let mut log = world.seats[&id].log.open().expect("the member is stopped").log;
+        let hard_state = HardState { term: last.term, vote: None, commit: last.index };
+        log.append(&entries[..=at], Some(hard_state)).and_then(|()| log.sync()).unwrap();
+        drop(log);
+        world.start(id);
+        let first_fork = world.member(id).published().timeline().ancestors.last().copied();
+        assert_eq!(first_fork.map(|fork| fork.cause), Some(ForkCause::Restored(0)), "{last:?}");
+        world.kill(id);
+    }
 }
