@@ -16,6 +16,9 @@ use urls::Target;
 use super::metrics::Metrics;
 use crate::page;
 
+/// How the problem of a member begins that runs, but does not serve clients yet.
+pub(super) const STARTING: &str = "it runs, but is";
+
 /// The default timeout of a client.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -171,7 +174,7 @@ impl Access {
             never = asking => never,
         };
         let ((status, took), page) = sampled.map_err(|miss| match (miss, wait) {
-            (Miss::Down(_), Some(wait)) => Miss::Down(format!("it runs, but is {wait}")),
+            (Miss::Down(_), Some(wait)) => Miss::Down(format!("{STARTING} {wait}")),
             (miss, _) => miss,
         })?;
         // The page has a connection of its own, which a load balancer can give to another member.

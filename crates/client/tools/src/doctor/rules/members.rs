@@ -2,6 +2,7 @@
 
 use super::journal;
 use super::words::{restart, span, status_at};
+use crate::doctor::access::STARTING;
 use crate::doctor::evidence::Evidence;
 use crate::doctor::member_states::{Member, MemberState, Quorum, Survey};
 use crate::doctor::options::Thresholds;
@@ -139,8 +140,8 @@ fn force_flag(evidence: &Evidence) -> Option<Finding> {
     let members = Vec::from_iter(evidence.now.members.iter().filter(is_set));
     let lines = members.iter().map(|member| {
         format!(
-            "if {} starts while the other voters are down, it removes them, with any writes that \
-             it lacks",
+            "if {} has other voters and starts while they are down, it removes them, with any \
+             writes that it lacks",
             member.label()
         )
     });
@@ -164,6 +165,14 @@ fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
         let why = format!("its peers reach it, but this machine does not: {why}");
         return report.skip(format!("the state of {}", member.label()), why);
     }
+    let summary = format!("{} does not answer", member.label());
+    let finding = Finding::new(Check::MemberDown, severity, summary)
+        .of([member])
+        .because([format!("{}: {why}", member.client_urls.join(","))]);
+    if why.contains(STARTING) {
+        let advice = "it serves when that wait ends, and needs no restart; its log has the details";
+        return report.findings.push(finding.mend(advice, status_at(&member.client_urls)));
+    }
     let mut advice = "restart it, or add its address to --endpoints".to_owned();
     // A removal needs a quorum, and a member that its peers reach may be part of that quorum.
     if now.quorum.exists && connected.is_none() {
@@ -181,13 +190,7 @@ fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
             peer.label()
         )
     });
-    let summary = format!("{} does not answer", member.label());
-    let finding = Finding::new(Check::MemberDown, severity, summary)
-        .of([member])
-        .because([format!("{}: {why}", member.client_urls.join(","))])
-        .because(connected)
-        .mend(advice, status_at(&member.client_urls));
-    report.findings.push(finding);
+    report.findings.push(finding.because(connected).mend(advice, status_at(&member.client_urls)));
 }
 
 /// A learner needs time to join. If its age is known, `learner-for-long` says when that is over.

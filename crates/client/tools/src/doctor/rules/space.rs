@@ -68,8 +68,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
         Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out")
     };
     let advice = format!(
-        "enlarge the disk, or remove other files from it; or discard old history for good with \
-         `{compaction}`"
+        "enlarge the disk, or remove other files from it; unless it is completely full, you can \
+         also discard old history for good with `{compaction}`"
     );
     filling(evidence, disks, finding.mend(advice, "df -h DATA_DIRECTORY"), thresholds, report);
     history(evidence, thresholds, report);
