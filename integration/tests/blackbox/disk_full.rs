@@ -12,6 +12,8 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 use tempfile::TempDir;
 
+use crate::doctor::Report;
+use crate::migration::put;
 use crate::timelines::{FENCED, force, wait_for_timeline};
 
 /// The size of the disk. The first files of the raft log fit, with a little space left.
@@ -127,6 +129,28 @@ fn a_fence_is_stored_on_a_full_disk() {
     cluster.members.iter_mut().for_each(integration::Member::kill);
     disk.make_room();
     cluster.members[1].fail_to_start(&[FENCED]);
+}
+
+#[test]
+fn a_follower_that_restarts_on_a_full_disk_says_so_and_serves_once_there_is_room() {
+    harness::require_root();
+    let disk = Disk::new();
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    cluster.members[2].data_dir = disk.data_dir();
+    cluster.start_all();
+    disk.fill();
+    cluster.members[2].wait_for_log(&["removed the reserve file"]);
+    cluster.members[2].kill();
+    disk.fill();
+    put(&cluster.members[0], "missed");
+    cluster.members[2].spawn();
+    cluster.members[2].wait_for_log(&["waiting for free disk space", "enlarge the disk"]);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    Report::wait_for(&etcdctl, &[], &["member-down m2"])
+        .check_mentions("member-down", "waiting for free disk space");
+    disk.make_room();
+    cluster.members[2].wait_until_ready();
+    cluster.check_same_data();
 }
 
 /// Writes until the member rejects writes for lack of space.

@@ -54,6 +54,20 @@ const FORCE_WITHOUT_RESTART: &[Step] = &[
     step("add c", "abc"),
 ];
 
+/// The dead members return without their disks, and with the flags of their first start.
+const FORCE_NEXT_TO_EMPTIED: &[Step] = &[
+    step("lose bc", ""),
+    step("stop a", ""),
+    step("reinstall bc", "bc"),
+    step("force a", "a"),
+    step("reinstall bc", "a"),
+    step("stop a", ""),
+    step("reinstall bc", "bc"),
+    step("start a", "a"),
+    step("add b", "ab"),
+    step("add c", "abc"),
+];
+
 const RESTORE_ALL: &[Step] = &[
     step("snapshot a", "abc"),
     step("lose abc", ""),
@@ -151,6 +165,7 @@ runbooks! {
     a_member_is_replaced: REPLACE,
     a_new_cluster_is_forced: FORCE,
     a_new_cluster_is_forced_again_without_a_normal_start: FORCE_WITHOUT_RESTART,
+    a_force_ends_the_cluster_of_emptied_members: FORCE_NEXT_TO_EMPTIED,
     all_members_are_restored: RESTORE_ALL,
     one_member_is_restored_by_mistake: RESTORE_ONE,
     the_old_directories_are_put_back: PUT_BACK,

@@ -350,6 +350,12 @@ fn an_emptied_majority_neither_overwrites_nor_repairs_the_member_with_the_data()
     force(&mut cluster.members[0]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     assert_eq!(etcdctl.run(&["get", "", "--prefix", "--keys-only"]).trim(), "shared");
+    let emptied = &mut cluster.members[1];
+    emptied.fail_to_start(&[FENCED, "bootstrapped again", "writes that the successor lacks"]);
+    emptied.wipe();
+    emptied.spawn();
+    emptied.wait_for_log(&["already runs without this member", "member add"]);
+    assert!(emptied.wait_for_end().success(), "a removed member exits with status 0");
 }
 
 #[test]

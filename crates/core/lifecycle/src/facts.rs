@@ -146,6 +146,14 @@ impl Membership {
     pub(crate) fn has_run(&self, id: NodeId) -> bool {
         self.members.iter().any(|member| member.id == id.0 && !member.client_urls.is_empty())
     }
+
+    /// Whether the cluster has removed this bootstrap member. The cluster ID is a hash of all
+    /// bootstrap members, and each of them is added before any member publishes its client URLs.
+    pub(crate) fn has_removed(&self, bootstrap_member: Identity) -> bool {
+        self.cluster == bootstrap_member.cluster
+            && self.members.iter().any(|member| !member.client_urls.is_empty())
+            && self.members.iter().all(|member| member.id != bootstrap_member.node.0)
+    }
 }
 
 /// The identity of a new member, and the members of its cluster.
@@ -192,6 +200,8 @@ pub struct MemberView {
     pub outdated_etcd: Option<(NodeId, [u16; 3])>,
     /// The present fault of its journal.
     pub journal_fault: Option<FaultKind>,
+    /// Whether its disk has no room for further entries.
+    pub is_disk_full: bool,
 }
 
 impl MemberView {
@@ -212,6 +222,7 @@ impl MemberView {
             unconnected: Vec::new(),
             outdated_etcd: None,
             journal_fault: None,
+            is_disk_full: false,
         }
     }
 

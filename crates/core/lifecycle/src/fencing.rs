@@ -12,9 +12,12 @@
 //! forced learner, whose timeline has the form of a restore. A snapshot at a learner's URL is a
 //! drill, and fences nobody.
 //!
-//! Only a dialed URL counts that the successor claims, and at which a member has run. So a copy
-//! cannot fence a member by calling it, by listening on the port of a stopped voter, or because an
-//! operator has added its address.
+//! Only a dialed URL counts that the successor claims, and an added member's only once that member
+//! has run. So a copy cannot fence a member by calling it, by listening on the port of a stopped
+//! voter, or because an operator has added its address.
+//!
+//! A force also ends the cluster that its emptied peers bootstrap again with their old flags, as in
+//! etcd. That cluster has the forced member's cluster ID, and lists it as a member that never ran.
 //!
 //! A member that confirms a quorum after it has seen a restore records the restore as coexisting,
 //! and tells the restored side. Both sides pass that on in their [reports](TimelineReport). So a
@@ -82,9 +85,12 @@ pub struct TimelineRecord {
     /// The peer URLs of all other members.
     #[serde(default)]
     learners: Vec<String>,
-    /// Those of both lists whose members have never run.
+    /// Those of both lists whose members were added, and are not known to have run.
     #[serde(default)]
     unstarted: Vec<String>,
+    /// Those of the bootstrap members that are not known to have run.
+    #[serde(default)]
+    missing_since_bootstrap: Vec<String>,
     /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still run.
     pub former_peers: Vec<String>,
     fence: Option<Fence>,
@@ -110,15 +116,24 @@ impl TimelineRecord {
     pub(crate) fn update(&mut self, view: &MemberView, sites: RestoreSites) {
         let (mut voters, mut learners) = (Vec::new(), Vec::new());
         self.unstarted.clear();
+        self.missing_since_bootstrap.clear();
         for member in view.others() {
-            if member.client_urls.is_empty() {
+            // An added voter gets its name when it starts, and a bootstrap member from the flags.
+            if member.client_urls.is_empty() && (member.name.is_empty() || member.is_learner) {
                 self.unstarted.extend_from_slice(&member.peer_urls);
+            } else if member.client_urls.is_empty() {
+                self.missing_since_bootstrap.extend_from_slice(&member.peer_urls);
             }
             let is_site = !member.is_learner || sites == RestoreSites::AllMembers;
             if is_site { &mut voters } else { &mut learners }.extend(member.peer_urls);
         }
         let former = mem::replace(&mut self.voters, voters);
-        if self.timeline.compare(&view.timeline).differs() {
+        let relation = self.timeline.compare(&view.timeline);
+        // Other data was copied over this directory, and the recorded forces are not part of it.
+        if relation.differs() && relation != TimelineRelation::Ancestor {
+            self.forks.forced_after.clear();
+        }
+        if relation.differs() {
             (self.fence, self.rejected) = (None, Vec::new());
             self.former_peers.splice(..0, former);
             self.former_peers.truncate(FORMER_PEERS_MAX);
@@ -217,7 +232,9 @@ impl TimelineRecord {
         let is_led = reports.iter().any(|(_, report)| {
             report.has_leader && self.timeline.compare(&report.timeline) == TimelineRelation::Same
         });
-        let found = reports.iter().filter_map(|(url, report)| self.successor_at(url, report));
+        let found = reports.iter().filter_map(|(url, report)| {
+            self.successor_at(url, report).or_else(|| self.forced_original_at(url, report))
+        });
         let found = found.chain(restored.map(|(url, id)| Fence::of_machine(url, id)));
         let applies = |fence: &Fence| {
             let is_spared = |id| is_led || self.forks.coexisting.contains(&id);
@@ -280,6 +297,20 @@ impl TimelineRecord {
         }
         let fence = Fence::of_force(url.clone(), successor, revision, last, restore);
         self.member_urls().any(|it| it == url).then_some(fence)
+    }
+
+    /// The fence of a cluster that was bootstrapped again without the member at this URL, if that
+    /// member has kept its data and was forced. A cluster in which all voters have run gets none.
+    fn forced_original_at(&self, url: &String, report: &TimelineReport) -> Option<Fence> {
+        let is_second_bootstrap = report.cluster == self.cluster
+            && self.timeline.ancestors.is_empty()
+            && self.timeline.compare(&report.timeline) == TimelineRelation::Unrelated;
+        let is_missing_voter =
+            self.missing_since_bootstrap.contains(url) && report.peer_urls.contains(url);
+        let is_forced = report.timeline.ancestors.first()?.cause == ForkCause::Forced;
+        let original = report.timeline.id?;
+        (is_second_bootstrap && is_missing_voter && is_forced)
+            .then(|| Fence::of_second_bootstrap(url.clone(), original))
     }
 
     /// How another timeline has left this one. A restored member without an ID has never had a

@@ -6,6 +6,7 @@
 //! | etcd's files, and a majority has left etcd | | converts them for a closed cluster |
 //! | etcd's files otherwise | | waits |
 //! | nothing, or an unused log | `new` | founds the cluster, an open one if a founder runs etcd |
+//! | nothing, but a peer shows that it was removed | `new` | exits as a removed member |
 //! | nothing | `existing` | joins the cluster that a peer lists |
 //! | nothing, but a peer knows that it has run | `--auto-repair` | is repaired |
 //! | | without it | refuses |
@@ -358,6 +359,14 @@ impl Lifecycle {
                 self.emptied(Identity { node, cluster: known.cluster })
             }
             Some(known) if known.has_run(node) => Err(StartRefusal::AlreadyBootstrapped(node)),
+            // A majority of such members could elect a leader before they hear of their removal.
+            Some(known) if known.has_removed(origin.identity) => {
+                warn!(
+                    "remedy" = "run `etcdctl member add`, and start with the flags that it prints",
+                    "not bootstrapping, because this cluster already runs without this member"
+                );
+                Ok(vec![end(Some(StartRefusal::Removed), Next::Retire)])
+            }
             _ if self.flags.joins || is_noted && !self.flags.force_new => {
                 Err(StartRefusal::ClusterUnknown)
             }

@@ -42,6 +42,8 @@ pub enum Wait {
     Registration,
     /// It knows a leader, and applies the entries that it lacks.
     Entries,
+    /// It knows a leader, but its disk has no room for the entries that it lacks.
+    DiskSpace,
     /// It compares its data with that of the other members.
     Comparison,
 }
@@ -51,6 +53,8 @@ impl Wait {
     pub(crate) fn of_running(view: &MemberView, flags: Flags) -> Self {
         if view.journal_fault.is_some() {
             Self::Journal(view.journal_fault)
+        } else if view.has_leader && view.is_disk_full {
+            Self::DiskSpace
         } else if view.has_leader {
             Self::Entries
         } else if flags.has_journal {
@@ -81,6 +85,7 @@ impl Wait {
                 "check that the other members reach --initial-advertise-peer-urls, and that this \
                  member reaches theirs",
             ),
+            Self::DiskSpace => Some("enlarge the disk, or remove other files from it"),
             _ => None,
         }
     }
@@ -129,6 +134,7 @@ impl fmt::Display for Wait {
             }
             Self::Registration => "a leader that reaches this member",
             Self::Entries => "the entries that this member lacks",
+            Self::DiskSpace => "free disk space for the entries that this member lacks",
             Self::Comparison => "the comparison of its data with that of the other members",
         })
     }

@@ -522,6 +522,13 @@ impl Handle {
         self.0.shutdown.unless_stopped(known).await.flatten().ok_or(Error::Stopped)
     }
 
+    /// Whether a disk has no room for further entries.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.0.requests.free_space.intake() == node::Intake::Closed
+    }
+
     /// Lets a founder that [distrusts its peers](crate::Resources) follow this one, or all.
     #[doc(hidden)]
     pub fn trust(&self, peer: Option<NodeId>) {

@@ -100,6 +100,7 @@ pub(crate) fn view(handle: &Handle) -> Box<MemberView> {
     view.unconnected = members.filter(|id| handle.connected(*id).is_none()).collect();
     view.outdated_etcd = handle.etcd_without(ApplyRule::PermissionsInTransactions);
     view.journal_fault = handle.journal_fault().map(|fault| fault.kind);
+    view.is_disk_full = handle.is_disk_full();
     Box::new(view)
 }
 

@@ -254,6 +254,7 @@ impl Fleet<'_> {
             unconnected: Vec::new(),
             outdated_etcd: None,
             journal_fault: None,
+            is_disk_full: false,
         })
     }
 

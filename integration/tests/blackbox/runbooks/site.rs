@@ -59,6 +59,7 @@ impl Site {
                 "force" => self.start(at, &[FORCE]),
                 "remove" => self.remove(at),
                 "add" => self.add(at),
+                "reinstall" => self.reinstall(at),
                 "fill" => self.fill(at),
                 "snapshot" => self.snapshot(at),
                 "restore" => self.restore(at, &self.cluster.listing()),
@@ -154,6 +155,14 @@ impl Site {
         self.cluster.promote_by(&self.etcdctl(0), at);
     }
 
+    /// Starts the member with an empty directory, and with the flags that bootstrapped the cluster.
+    fn reinstall(&mut self, at: usize) {
+        self.discard_data(at);
+        let listing = format!("--initial-cluster={}", self.cluster.listing());
+        self.member(at).remove_flags("--initial-cluster");
+        self.start(at, &[&listing, "--initial-cluster-token=integration"]);
+    }
+
     /// Writes more than a segment of etcdd's log holds.
     fn fill(&mut self, at: usize) {
         let (mut client, value) = (self.member(at).client(), "x".repeat(500_000));
@@ -213,7 +222,10 @@ impl Site {
     fn discard_data(&mut self, at: usize) {
         self.dead.remove(&at);
         self.member(at).kill();
-        self.member(at).wipe();
+        // A member that has refused to bootstrap has no directory.
+        if self.member(at).data_dir.exists() {
+            self.member(at).wipe();
+        }
     }
 
     fn snapshot_file(&self) -> PathBuf {

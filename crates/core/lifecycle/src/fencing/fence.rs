@@ -17,6 +17,9 @@ pub struct Fence {
     /// Whether a voter or a learner was forced. It only chooses the words of the message.
     #[serde(default)]
     is_forced: bool,
+    /// Whether this member's cluster began empty, and so shares no write with the successor.
+    #[serde(default)]
+    is_second_bootstrap: bool,
     /// The successor's revision when it left this member's timeline.
     fork_revision: Option<i64>,
     /// The term and the index of the last entry that a force has kept.
@@ -57,8 +60,21 @@ impl Fence {
         forced_after: Option<(u64, u64)>,
         restore: Option<TimelineId>,
     ) -> Self {
-        let fork_revision = Some(revision);
-        Self { url, successor, restore, is_forced: true, fork_revision, forced_after, writes: None }
+        Self {
+            url,
+            successor,
+            restore,
+            is_forced: true,
+            is_second_bootstrap: false,
+            fork_revision: Some(revision),
+            forced_after,
+            writes: None,
+        }
+    }
+
+    /// Every history begins with revision 1, so all later revisions count as unshared writes.
+    pub(super) fn of_second_bootstrap(url: String, original: TimelineId) -> Self {
+        Self { is_second_bootstrap: true, ..Self::of_force(url, original, 1, None, None) }
     }
 
     pub(super) fn of_restore(
@@ -108,7 +124,8 @@ impl Fence {
         // this member may have replaced those with others, so only matching logs prove anything.
         let logs_match =
             |(term, _)| own.last_term <= Term(term) || own.term_at_index == Some(Term(term));
-        self.writes = Some(match (self.forced_after.is_some_and(logs_match), applied == all) {
+        let is_proven = self.is_second_bootstrap || self.forced_after.is_some_and(logs_match);
+        self.writes = Some(match (is_proven, applied == all) {
             (true, true) => UnsharedWrites::Exactly(all),
             (true, false) => UnsharedWrites::AtMost(all),
             (false, _) => UnsharedWrites::AtLeast(applied),
@@ -123,12 +140,14 @@ impl fmt::Display for Fence {
             (false, Some(_)) => "restored",
             (false, None) => "restored or forced",
         };
-        write!(
-            f,
-            "this member is fenced: {} runs a cluster that was {cause} from this one",
-            self.url
-        )?;
-        self.fork_revision.iter().try_for_each(|revision| write!(f, " at revision {revision}"))?;
+        write!(f, "this member is fenced: {} runs a cluster that was {cause}", self.url)?;
+        match self.fork_revision {
+            _ if self.is_second_bootstrap => {
+                f.write_str(", and this one was bootstrapped again without its data")?;
+            }
+            Some(revision) => write!(f, " from this one at revision {revision}")?,
+            None => f.write_str(" from this one")?,
+        }
         let (bound, count) = match self.writes {
             None | Some(UnsharedWrites::AtLeast(0)) => {
                 return f.write_str("; this member may have writes that the successor lacks");

@@ -73,6 +73,32 @@ fn a_copy_at_the_url_of_a_member_that_has_never_run_does_not_fence() {
 }
 
 #[test]
+fn a_forced_voter_fences_an_unrelated_cluster_only_if_that_was_bootstrapped_without_it() {
+    let emptied = || TimelineRecord {
+        timeline: "e".parse().unwrap(),
+        missing_since_bootstrap: vec!["voter".into()],
+        ..record()
+    };
+    let forced = [report("voter", "c,b@5,a@1+0")];
+    let mut fence = emptied().examine(&forced, None).unwrap();
+    let (last_term, term_at_index) = (Term(2), None);
+    fence.count_writes(DataExtent { revision: 3, unapplied_writes: 0, last_term, term_at_index });
+    assert!(fence.to_string().contains("without its data; this member has 2 writes"), "{fence}");
+    assert_eq!(fence.restore(), None);
+
+    for (url, timeline) in [("voter", "c"), ("voter", "c,b@5+0,a@1"), ("learner", "c,b@5")] {
+        assert_eq!(emptied().examine(&[report(url, timeline)], None), None, "{url} {timeline}");
+    }
+    for mut spared in [
+        TimelineRecord { missing_since_bootstrap: Vec::new(), ..emptied() },
+        TimelineRecord { cluster: 2, ..emptied() },
+        TimelineRecord { timeline: "e,d@9+0".parse().unwrap(), ..emptied() },
+    ] {
+        assert_eq!(spared.examine(&forced, None), None, "{spared:?}");
+    }
+}
+
+#[test]
 fn a_rejected_successor_does_not_fence_but_its_next_force_does() {
     let (mut record, forced) = (record(), [report("voter", "c,b@5,a@1")]);
     let fence = record.examine(&forced, None).unwrap();

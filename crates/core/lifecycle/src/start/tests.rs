@@ -142,6 +142,23 @@ fn an_emptied_member_is_repaired_although_its_flags_are_old() {
 }
 
 #[test]
+fn a_removed_member_does_not_bootstrap_its_cluster_again() {
+    let after = |cluster, members| {
+        asking(Flags::default()).next(Event::Listed(Some(Membership { cluster, members })))
+    };
+    let (own, started) = (IDENTITY.cluster, || member(2, &["http://client"]));
+    let removed = Effect::End { refusal: Some(StartRefusal::Removed), next: Next::Retire };
+    assert_eq!(after(own, vec![started()]), removed);
+    for (case, cluster, members) in [
+        ("another cluster", ClusterId(8), vec![started()]),
+        ("a peer that is still bootstrapping", own, vec![member(2, &[])]),
+        ("a late first start", own, vec![member(1, &[]), started()]),
+    ] {
+        assert!(matches!(after(cluster, members), Effect::Probe(..)), "{case}");
+    }
+}
+
+#[test]
 fn a_cluster_is_created_in_the_journal_only_by_a_new_member() {
     let flags = Flags { has_journal: true, ..Flags::default() };
     let empty = || Directory::Own(Contents::default());

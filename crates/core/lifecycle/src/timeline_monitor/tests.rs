@@ -39,6 +39,7 @@ fn observed(others: &[u64], leader: Option<u64>) -> Event {
         unconnected: others.iter().copied().map(NodeId).collect(),
         outdated_etcd: None,
         journal_fault: None,
+        is_disk_full: false,
     };
     Event::Observed(Box::new(Observation {
         view,
@@ -69,6 +70,17 @@ fn a_forced_successor_stops_a_leader_although_another_dial_has_not_ended() {
         end(ForceTiming::Never, events),
         Some((0, Effect::Stop(StopReason::Fenced(_))))
     ));
+}
+
+#[test]
+fn a_member_that_has_missed_the_first_start_of_a_bootstrap_member_is_fenced_by_it() {
+    for (name, is_fenced) in [("from the flags", true), ("", false)] {
+        let Event::Observed(mut stale) = observed(&[2], None) else { unreachable!() };
+        let peer = Arc::make_mut(&mut stale.view.members).current.get_mut(&NodeId(2)).unwrap();
+        (peer.name, peer.client_urls) = (name.into(), Vec::new());
+        let events = vec![(0, Event::Observed(stale)), (0, dialed("b,a@5"))];
+        assert_eq!(end(ForceTiming::Never, events).is_some(), is_fenced, "{name}");
+    }
 }
 
 #[test]
@@ -127,4 +139,18 @@ fn a_removal_needs_a_peer_on_the_same_timeline_or_a_lost_quorum() {
     assert_eq!(claimed(dialed("c"), false), None);
     assert_eq!(claimed(silence(), true), None);
     assert_eq!(claimed(silence(), false), Some((6, Effect::AcceptRemoval)));
+}
+
+#[test]
+fn a_restore_that_is_copied_over_a_forced_member_is_not_reported_as_forced() {
+    let Event::Observed(mut observed) = observed(&[], Some(1)) else { unreachable!() };
+    let mut record = TimelineRecord::default();
+    record.timeline = "b,a@5".parse().unwrap();
+    record.note_force(Position::default());
+    let forced = record.forks.clone();
+    for (timeline, expected) in [("c,b@6,a@5", forced), ("d,a@5+0", Default::default())] {
+        observed.view.timeline = Arc::new(timeline.parse().unwrap());
+        record.update(&observed.view, RestoreSites::Voters);
+        assert_eq!(record.forks, expected, "{timeline}");
+    }
 }

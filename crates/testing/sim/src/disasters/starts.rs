@@ -90,6 +90,7 @@ impl DisasterRun<'_> {
             unconnected: unconnected.map(|peer| NodeId(*peer as u64)).collect(),
             outdated_etcd: None,
             journal_fault: None,
+            is_disk_full: false,
         }
     }
 
