@@ -114,7 +114,7 @@ fn a_small_store_needs_little_free_space_also_after_a_restart() {
 }
 
 #[test]
-fn a_fence_is_stored_on_a_full_disk() {
+fn a_fence_is_stored_and_lifted_on_a_full_disk() {
     harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
@@ -129,6 +129,11 @@ fn a_fence_is_stored_on_a_full_disk() {
     cluster.members.iter_mut().for_each(integration::Member::kill);
     disk.make_room();
     cluster.members[1].fail_to_start(&[FENCED]);
+    disk.fill();
+    let mut unfence = Command::new(Server::under_test().beside("etcdutl"));
+    succeed(unfence.args(["unfence", "--data-dir"]).arg(disk.data_dir()));
+    disk.make_room();
+    force(&mut cluster.members[1]);
 }
 
 #[test]

@@ -53,12 +53,13 @@ impl RecoveryFiles {
     pub fn set_timeline(&self, record: &TimelineRecord) -> Result<(), Error> {
         let text = serde_json::to_string(record).expect("the record is plain data");
         let written = self.write(TIMELINE, (!record.is_blank()).then_some(&text));
-        // A fence must be stored on a full disk too. The file's block has room for it, and a torn
-        // write keeps the member out as well.
+        // A fence must be stored and lifted on a full disk too. The file's block has room for it,
+        // and a torn write keeps the member out.
+        let was_fenced = || self.timeline().is_ok_and(|stored| stored.fence().is_some());
         let path = self.member.join(TIMELINE);
-        written.or_else(|error| match record.fence() {
-            Some(_) => overwrite(&path, &text).map_err(|_| error),
-            None => Err(error),
+        written.or_else(|error| match record.fence().is_some() || was_fenced() {
+            true => overwrite(&path, &text).map_err(|_| error),
+            false => Err(error),
         })
     }
 

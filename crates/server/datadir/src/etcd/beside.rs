@@ -113,8 +113,9 @@ impl OpenImport<'_> {
                 "the cluster's version is {version}; it must be from {OLDEST} to {NEWEST}"
             ))),
             Some(_) | None => Err(self.refusal(
-                "the cluster has no version yet; start all its members with etcd, and wait until \
-                 /version shows one",
+                "the cluster has no version yet; if this directory is a restored snapshot, stop \
+                 the members that still have their old data; otherwise start all its members with \
+                 etcd, and wait until /version shows one",
             )),
         }
     }

@@ -51,6 +51,12 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
             learner(evidence, member, thresholds, report);
         }
     }
+    if report.findings.iter().any(|it| it.id == Check::QuorumLost) {
+        let changes_members = [Check::EvenVoters, Check::MemberUnstarted];
+        for finding in report.findings.iter_mut().filter(|it| changes_members.contains(&it.id)) {
+            finding.advice += "; members can be added or removed only once the quorum is back";
+        }
+    }
     match &evidence.drained {
         Ok(ids) => {
             let members = evidence.now.up().filter(|(member, _)| ids.contains(&member.id.0));
