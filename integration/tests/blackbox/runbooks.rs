@@ -68,6 +68,16 @@ const FORCE_NEXT_TO_EMPTIED: &[Step] = &[
     step("add c", "abc"),
 ];
 
+/// All members boot without their volumes, and one is forced when its volume is back.
+const FORCE_AFTER_EMPTY_BOOT: &[Step] = &[
+    step("stop abc", ""),
+    step("save a", ""),
+    step("reinstall abc", "abc"),
+    step("stop a", "bc"),
+    step("use-copy a", "bc"),
+    step("force a", "a"),
+];
+
 const RESTORE_ALL: &[Step] = &[
     step("snapshot a", "abc"),
     step("lose abc", ""),
@@ -170,6 +180,11 @@ runbooks! {
     one_member_is_restored_by_mistake: RESTORE_ONE,
     the_old_directories_are_put_back: PUT_BACK,
     directories_are_moved_with_cp_and_rsync: MOVE,
+}
+
+#[test]
+fn a_force_ends_the_empty_cluster_in_which_the_member_has_run() {
+    on_both(|site, _| play(site, FORCE_AFTER_EMPTY_BOOT, None));
 }
 
 #[test]

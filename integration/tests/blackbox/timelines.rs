@@ -254,6 +254,75 @@ fn restored_by(servers: &[&Server]) -> Cluster {
     cluster
 }
 
+/// The member then bootstraps with the same IDs as the restored ones.
+fn wipe_with_token_of_restore(member: &mut Member) {
+    member.wipe();
+    member.remove_flags("--initial-cluster-token");
+}
+
+#[test]
+fn an_empty_member_does_not_bootstrap_with_restored_ones() {
+    for starts_first in [true, false] {
+        let mut cluster = restored_by(&[Server::under_test(); 2]);
+        wipe_with_token_of_restore(&mut cluster.members[2]);
+        if starts_first {
+            cluster.members[2].spawn();
+            cluster.members[2].wait_for_log(&["serving peer traffic"]);
+        }
+        cluster.start_these(&[0, 1]);
+        let empty = &mut cluster.members[2];
+        if !starts_first {
+            empty.spawn();
+        }
+        empty.wait_for_log(&["this member has started empty"]);
+        assert!(!empty.wait_for_end().success());
+        empty.fail_to_start(&["restore the same snapshot here"]);
+        check_has(&cluster.members[0], "shared");
+    }
+}
+
+#[test]
+fn a_restored_member_does_not_follow_members_that_have_bootstrapped_empty() {
+    let mut cluster = restored_by(&[Server::under_test()]);
+    cluster.members[1..].iter_mut().for_each(wipe_with_token_of_restore);
+    cluster.start_these(&[1, 2]);
+    (0..5).for_each(|_| put(&cluster.members[1], "of the empty cluster"));
+    let restored = &mut cluster.members[0];
+    restored.spawn();
+    restored.wait_for_log(&["ignoring a peer that was not restored"]);
+    restored.wait_for_log(&["not serving clients yet", "waiting for a leader"]);
+}
+
+#[test]
+fn a_forced_copy_from_before_the_others_joined_does_not_end_their_cluster() {
+    let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
+    wait_for_timeline(&mut cluster);
+    cluster.terminate(0);
+    let old = cluster.path().join("old");
+    copy(&cluster.members[0].data_dir, &old);
+    cluster.start_all();
+    (0..2).for_each(|_| _ = cluster.grow(Joining::AsVoter));
+    cluster.make_leader(1);
+    cluster.members[0].kill();
+    copy(&old, &cluster.members[0].data_dir);
+    force(&mut cluster.members[0]);
+    cluster.members.iter_mut().for_each(|member| drop(member.wait_for_log(&[CONFLICT])));
+    cluster.members[1].restart();
+    put(&cluster.members[1], "original");
+}
+
+#[test]
+fn a_member_that_is_forced_right_after_a_restore_reports_the_other_restored_ones() {
+    let mut cluster = restored_by(&[Server::under_test(); 3]);
+    force(&mut cluster.members[0]);
+    wait_for_record(&cluster.members[0]);
+    cluster.terminate(0);
+    cluster.start_these(&[1, 2]);
+    cluster.members[1..].iter().for_each(wait_for_record);
+    cluster.members[0].start();
+    cluster.members.iter_mut().for_each(|member| drop(member.wait_for_log(&[CONFLICT])));
+}
+
 #[test]
 fn members_that_are_restored_by_two_releases_form_one_cluster() {
     let former = Server::of_release(Release::V0_1_3);

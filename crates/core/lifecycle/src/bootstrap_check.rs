@@ -4,6 +4,9 @@
 //!
 //! - A member has only the entries of a founder, and a peer knows that it has run before. Its
 //!   directory was emptied, so it stops.
+//! - A peer has bootstrapped with another revision, because only one of the two was restored, or
+//!   from another snapshot. Their logs match, so Raft would never copy the data. An empty member
+//!   stops, and a restored one ignores that peer.
 //! - A new cluster has no version yet, and a founder runs etcd. The member opens the cluster.
 //! - An open cluster has no leader, and a majority has left etcd for a closed cluster. The member
 //!   stops, and is repaired.
@@ -13,7 +16,7 @@
 //! that peer's list of members.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -31,6 +34,9 @@ const FOUNDER_PAUSE: Duration = Duration::from_millis(100);
 
 /// The pause between all other rounds. It is as long as an election.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The revision of a store without any write.
+const EMPTY_REVISION: i64 = 1;
 
 /// The first etcd that applies the entries with which a closed cluster begins.
 const FIRST_LATE_ETCD: Version = Version { major: 3, minor: 5, patch: 0 };
@@ -78,6 +84,8 @@ pub struct BootstrapCheck {
     /// What the member knew at the beginning of this round.
     view: Option<Box<MemberView>>,
     has_warned: bool,
+    /// The peers whose other first revision was logged.
+    mismatched: BTreeSet<NodeId>,
     steps: VecDeque<Effect>,
 }
 
@@ -87,7 +95,14 @@ impl BootstrapCheck {
     #[must_use]
     pub fn new(flags: Flags, distrusts: bool) -> Option<Self> {
         let (named, steps) = (distrusts.then(BTreeMap::new), VecDeque::new());
-        (!flags.has_journal).then_some(Self { flags, named, view: None, has_warned: false, steps })
+        (!flags.has_journal).then_some(Self {
+            flags,
+            named,
+            view: None,
+            has_warned: false,
+            mismatched: BTreeSet::new(),
+            steps,
+        })
     }
 
     /// Takes the result of the last effect, and returns the next effect.
@@ -133,7 +148,13 @@ impl BootstrapCheck {
                 continue;
             }
             if !known.has_run(own) {
-                steps.push(Effect::Trust(Some(witness)));
+                match known.first_revision.filter(|it| *it != view.revision && !view.was_led()) {
+                    None => steps.push(Effect::Trust(Some(witness))),
+                    Some(_) if view.revision == EMPTY_REVISION => {
+                        return alloc::vec![Effect::Stop(StopReason::NotRestored(witness))];
+                    }
+                    Some(revision) => self.log_mismatch(witness, revision, view.revision),
+                }
             } else if !view.was_led() && !view.has_leader {
                 // With a leader, the member may have published its URLs during the question.
                 return alloc::vec![Effect::Stop(StopReason::Emptied { own, witness })];
@@ -143,6 +164,18 @@ impl BootstrapCheck {
             self.named.get_or_insert_default().extend(others.map(|member| (member.id, member)));
         }
         steps
+    }
+
+    fn log_mismatch(&mut self, peer: NodeId, remote_revision: i64, local_revision: i64) {
+        if self.mismatched.insert(peer) {
+            warn!(
+                "remote-peer-id" = %peer,
+                "remote-first-revision" = remote_revision,
+                "local-first-revision" = local_revision,
+                "remedy" = "restore the same snapshot with the same flags on all members",
+                "ignoring a peer that was not restored from this member's snapshot"
+            );
+        }
     }
 
     fn probed(&mut self, others: &[ProbedPeer]) -> Option<Effect> {

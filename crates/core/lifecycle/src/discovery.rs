@@ -243,7 +243,7 @@ impl DiscoveryRound {
 
 fn take_place(report: &ClusterReport, own: &Member) -> JoinDecision {
     let (cluster, members) = (ClusterId(report.cluster), report.members.clone());
-    JoinDecision::TakePlace(Membership { cluster, members }, NodeId(own.id))
+    JoinDecision::TakePlace(Membership { cluster, members, first_revision: None }, NodeId(own.id))
 }
 
 #[cfg(test)]

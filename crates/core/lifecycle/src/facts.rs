@@ -138,6 +138,9 @@ pub struct Membership {
     pub cluster: ClusterId,
     /// Its members.
     pub members: Vec<Member>,
+    /// The [first revision](crate::fencing::ForkFacts::first_revision) of the member that lists
+    /// them, if it was asked for that.
+    pub first_revision: Option<i64>,
 }
 
 impl Membership {
@@ -180,6 +183,8 @@ pub struct MemberView {
     pub members: Arc<Members>,
     /// The position of that state.
     pub applied: Position,
+    /// The revision of that state.
+    pub revision: i64,
     /// The position of its last entry.
     pub last: Position,
     /// The timeline of its applied state.
@@ -212,6 +217,7 @@ impl MemberView {
             identity,
             members: Arc::clone(&state.members),
             applied: state.applied,
+            revision: state.snapshot.revision().0,
             last: state.applied,
             timeline: Arc::clone(state.timeline()),
             is_open: state.open_version().is_some(),

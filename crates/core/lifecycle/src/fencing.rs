@@ -7,17 +7,15 @@
 //! | a restore | is fenced if it is starting or has lost its quorum |
 //! | a restore that has coexisted with a quorum | reports the conflict, and is never fenced |
 //!
-//! Only forcing a voter ends a working cluster, as in etcd. Every other successor counts as
-//! restored: a restored snapshot that was forced, the restored snapshot of a forced copy, and a
-//! forced learner, whose timeline has the form of a restore. A snapshot at a learner's URL is a
-//! drill, and fences nobody.
+//! As in etcd, a forced voter ends exactly the members whose IDs it has removed. That includes
+//! emptied members that have bootstrapped again with those IDs. Every other successor counts as
+//! restored: a forced copy from before the member joined, a restored snapshot that was forced, the
+//! restored snapshot of a forced copy, and a forced learner, whose timeline has the form of a
+//! restore. A snapshot at a learner's URL is a drill, and fences nobody.
 //!
 //! Only a dialed URL counts that the successor claims, and an added member's only once that member
 //! has run. So a copy cannot fence a member by calling it, by listening on the port of a stopped
 //! voter, or because an operator has added its address.
-//!
-//! A force also ends the cluster that its emptied peers bootstrap again with their old flags, as in
-//! etcd. That cluster has the forced member's cluster ID, and lists it as a member that never ran.
 //!
 //! A member that confirms a quorum after it has seen a restore records the restore as coexisting,
 //! and tells the restored side. Both sides pass that on in their [reports](TimelineReport). So a
@@ -58,6 +56,9 @@ pub struct TimelineReport {
     pub has_leader: bool,
     /// The peer URLs that it advertises, or is registered with.
     pub peer_urls: Vec<String>,
+    /// The IDs that its cluster has removed, if it descends from another timeline. Release 0.1.4
+    /// does not report them.
+    pub removed: Option<Vec<u64>>,
     /// What it has recorded about forks. Release 0.1.4 reports none of this.
     #[serde(flatten)]
     pub forks: ForkFacts,
@@ -72,12 +73,16 @@ pub struct ForkFacts {
     /// For each timeline that this member has left by a force: the term and the index of the last
     /// entry in its log.
     forced_after: Vec<(TimelineId, u64, u64)>,
+    /// The revision with which this member has bootstrapped its cluster: that of a restored
+    /// snapshot, or 1. It is `None` for a member that was added.
+    pub first_revision: Option<i64>,
 }
 
 /// What a member remembers about its timeline, even if its engine is lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct TimelineRecord {
     cluster: u64,
+    member: Option<u64>,
     /// The member's timeline.
     pub timeline: Timeline,
     /// The peer URLs of the other voters, and of the replicas in a cluster from `etcdd init`.
@@ -88,9 +93,6 @@ pub struct TimelineRecord {
     /// Those of both lists whose members were added, and are not known to have run.
     #[serde(default)]
     unstarted: Vec<String>,
-    /// Those of the bootstrap members that are not known to have run.
-    #[serde(default)]
-    missing_since_bootstrap: Vec<String>,
     /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still run.
     pub former_peers: Vec<String>,
     fence: Option<Fence>,
@@ -116,13 +118,11 @@ impl TimelineRecord {
     pub(crate) fn update(&mut self, view: &MemberView, sites: RestoreSites) {
         let (mut voters, mut learners) = (Vec::new(), Vec::new());
         self.unstarted.clear();
-        self.missing_since_bootstrap.clear();
+        self.member = Some(view.identity.node.0);
         for member in view.others() {
-            // An added voter gets its name when it starts, and a bootstrap member from the flags.
-            if member.client_urls.is_empty() && (member.name.is_empty() || member.is_learner) {
+            // An added member gets its name when it starts, and a bootstrap member from the flags.
+            if member.client_urls.is_empty() && member.name.is_empty() {
                 self.unstarted.extend_from_slice(&member.peer_urls);
-            } else if member.client_urls.is_empty() {
-                self.missing_since_bootstrap.extend_from_slice(&member.peer_urls);
             }
             let is_site = !member.is_learner || sites == RestoreSites::AllMembers;
             if is_site { &mut voters } else { &mut learners }.extend(member.peer_urls);
@@ -177,7 +177,7 @@ impl TimelineRecord {
     ) -> Vec<TimelineId> {
         let relation = self.timeline.compare(&other.timeline);
         let is_other = other.cluster != self.cluster || relation.differs();
-        let branch = match self.departure(&other.timeline) {
+        let branch = match self.departure(other) {
             Some(Departure { restore: Some(branch), .. }) => Some(branch),
             None if sites == RestoreSites::AllMembers
                 && is_other
@@ -211,7 +211,7 @@ impl TimelineRecord {
 
     /// Whether the other side was restored from this timeline, and is known to coexist with it.
     pub(crate) fn coexists_with(&self, report: &TimelineReport) -> bool {
-        let restore = self.departure(&report.timeline).and_then(|it| it.restore);
+        let restore = self.departure(report).and_then(|it| it.restore);
         restore.is_some_and(|branch| self.forks.coexisting.contains(&branch))
     }
 
@@ -232,9 +232,7 @@ impl TimelineRecord {
         let is_led = reports.iter().any(|(_, report)| {
             report.has_leader && self.timeline.compare(&report.timeline) == TimelineRelation::Same
         });
-        let found = reports.iter().filter_map(|(url, report)| {
-            self.successor_at(url, report).or_else(|| self.forced_original_at(url, report))
-        });
+        let found = reports.iter().filter_map(|(url, report)| self.successor_at(url, report));
         let found = found.chain(restored.map(|(url, id)| Fence::of_machine(url, id)));
         let applies = |fence: &Fence| {
             let is_spared = |id| is_led || self.forks.coexisting.contains(&id);
@@ -263,6 +261,7 @@ impl TimelineRecord {
             && self.fence.is_none()
             && self.rejected.is_empty()
             && self.forks.coexisting.is_empty()
+            && self.forks.first_revision.is_none()
     }
 
     /// Why the member must stay out, if it must.
@@ -285,44 +284,48 @@ impl TimelineRecord {
     }
 
     fn successor_at(&self, url: &String, report: &TimelineReport) -> Option<Fence> {
-        let Departure { revision, restore } = self.departure(&report.timeline)?;
-        let is_claimed = report.peer_urls.contains(url) && !self.unstarted.contains(url);
+        let is_claimed = self.member_urls().any(|it| it == url)
+            && report.peer_urls.contains(url)
+            && !self.unstarted.contains(url);
         let successor = report.timeline.id.filter(|_| is_claimed)?;
+        if self.is_second_bootstrap(report) {
+            return Some(Fence::of_second_bootstrap(url.clone(), successor));
+        }
+        let Departure { revision, restore } = self.departure(report)?;
         let mut positions = report.forks.forced_after.iter();
         let last = positions.find(|it| Some(it.0) == self.timeline.id).map(|it| (it.1, it.2));
-        // A forced learner knows the end of its log, which a restored member does not.
+        // A forced member knows the end of its log, which a restored member does not.
         if let Some(branch) = restore.filter(|_| last.is_none()) {
             let fence = Fence::of_restore(url.clone(), successor, revision, branch);
             return self.voters.contains(url).then_some(fence);
         }
-        let fence = Fence::of_force(url.clone(), successor, revision, last, restore);
-        self.member_urls().any(|it| it == url).then_some(fence)
+        Some(Fence::of_force(url.clone(), successor, revision, last, restore))
     }
 
-    /// The fence of a cluster that was bootstrapped again without the member at this URL, if that
-    /// member has kept its data and was forced. A cluster in which all voters have run gets none.
-    fn forced_original_at(&self, url: &String, report: &TimelineReport) -> Option<Fence> {
-        let is_second_bootstrap = report.cluster == self.cluster
+    /// Whether this member was bootstrapped again with an ID that a forced voter has removed.
+    fn is_second_bootstrap(&self, report: &TimelineReport) -> bool {
+        self.is_removed_in(report) == Some(true)
             && self.timeline.ancestors.is_empty()
-            && self.timeline.compare(&report.timeline) == TimelineRelation::Unrelated;
-        let is_missing_voter =
-            self.missing_since_bootstrap.contains(url) && report.peer_urls.contains(url);
-        let is_forced = report.timeline.ancestors.first()?.cause == ForkCause::Forced;
-        let original = report.timeline.id?;
-        (is_second_bootstrap && is_missing_voter && is_forced)
-            .then(|| Fence::of_second_bootstrap(url.clone(), original))
+            && self.timeline.compare(&report.timeline) == TimelineRelation::Unrelated
+            && report.timeline.ancestors.first().is_some_and(|it| it.cause == ForkCause::Forced)
+    }
+
+    /// `None` if the report or this record is from release 0.1.4.
+    fn is_removed_in(&self, report: &TimelineReport) -> Option<bool> {
+        Some(report.removed.as_ref()?.contains(&self.member?) && report.cluster == self.cluster)
     }
 
     /// How another timeline has left this one. A restored member without an ID has never had a
     /// leader, and may never get one.
-    fn departure(&self, other: &Timeline) -> Option<Departure> {
-        let own = self.timeline.id?;
+    fn departure(&self, report: &TimelineReport) -> Option<Departure> {
+        let (own, other) = (self.timeline.id?, &report.timeline);
         let steps = Vec::from_iter(lineage(other).zip(&other.ancestors));
         let steps = &steps[..=steps.iter().position(|(_, fork)| fork.parent == own)?];
         let restore = steps.iter().rfind(|(_, fork)| fork.cause != ForkCause::Forced);
+        let old_copy = steps.last().filter(|_| self.is_removed_in(report) == Some(false));
         Some(Departure {
             revision: steps.iter().map(|(_, fork)| fork.revision).min()?,
-            restore: restore.map(|(branch, _)| *branch),
+            restore: restore.or(old_copy).map(|(branch, _)| *branch),
         })
     }
 }
@@ -331,7 +334,7 @@ impl TimelineRecord {
 struct Departure {
     /// The lowest revision from which a step has continued.
     revision: i64,
-    /// The timeline that the first restore has begun; `None` if all steps have forced voters.
+    /// The timeline that the first restore has begun; `None` if a force has ended the member.
     restore: Option<TimelineId>,
 }
 

@@ -344,7 +344,8 @@ impl Lifecycle {
         }
         // A member that has joined gets the same entries from a leader, but in a later term. It may
         // have too few of them to know whom to ask.
-        let distrusts = log.is_of_founder() && log.hard_state.term == log.last.term;
+        let distrusts = log.is_of_founder()
+            && (log.hard_state.term == log.last.term || self.has_bootstrapped());
         self.restart(distrusts)
     }
 
@@ -504,6 +505,7 @@ impl Lifecycle {
             (self.needs_check && !self.flags.has_journal).then_some(Effect::CheckData)
         };
         let mut steps = self.record_start(view);
+        steps.extend(self.record_first_revision(view));
         steps.extend(first.into_iter().chain([Effect::ServePeers]).chain(self.start_monitor()));
         steps.push(Effect::AwaitJoining);
         steps
@@ -572,7 +574,9 @@ impl Lifecycle {
             }
             // A repair would undo a restore, which is right once the old members have ended.
             Cause::Stopped(
-                StopReason::LostAcknowledgedEntries { .. } | StopReason::Emptied { .. },
+                StopReason::LostAcknowledgedEntries { .. }
+                | StopReason::Emptied { .. }
+                | StopReason::NotRestored(_),
             ) if !flags.has_volatile_log && !self.log.is_some_and(LogSummary::is_restored) => {
                 (Some(RepairNote::Outdated), repair_if(flags.repairs()))
             }

@@ -134,6 +134,13 @@ pub enum StopReason {
     #[doc(hidden)]
     #[error("no other voter has responded, so the next start with --force-new-cluster forces")]
     ForceDue,
+    /// The member has bootstrapped without data, but this peer was restored from a snapshot.
+    #[doc(hidden)]
+    #[error(
+        "member {0} was restored from a snapshot, but this member has started empty; move its \
+         data directory away, and restore the same snapshot here"
+    )]
+    NotRestored(NodeId),
 }
 
 impl From<backend::Fault> for StopReason {

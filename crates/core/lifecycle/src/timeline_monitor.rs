@@ -106,7 +106,7 @@ pub enum Event {
     SaveFailed,
     /// These peers have refused the member as a removed one.
     RemovalClaimed(BTreeSet<NodeId>),
-    /// The original cluster has seen this restored member, and sends its report.
+    /// Another side has seen this restored or forced member, and sends its report.
     Announced(TimelineReport),
 }
 
@@ -241,9 +241,11 @@ impl TimelineMonitor {
         self.announce(url, report);
     }
 
-    /// A member that was restored alone does not know the URLs of the original cluster.
+    /// A member that was restored alone does not know the URLs of the other side.
     fn announce(&mut self, url: &str, report: &TimelineReport) {
-        if self.record.coexists_with(report) {
+        let is_sibling = self.record.member_urls().any(|it| it == url)
+            && self.record.timeline.compare(&report.timeline) == TimelineRelation::Diverged;
+        if is_sibling || self.record.coexists_with(report) {
             self.effects.push(Effect::Announce(url.into()));
         }
     }
@@ -252,7 +254,8 @@ impl TimelineMonitor {
     fn note_announcement(&mut self, now: Duration, report: TimelineReport) {
         let own = &self.record.timeline;
         let Some(url) = report.peer_urls.first().cloned() else { return };
-        if own.compare(&report.timeline) != TimelineRelation::Descendant {
+        let relation = own.compare(&report.timeline);
+        if !matches!(relation, TimelineRelation::Descendant | TimelineRelation::Diverged) {
             return;
         }
         self.record.adopt_coexisting(lineage(own).collect(), &report);

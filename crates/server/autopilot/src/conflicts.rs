@@ -46,7 +46,9 @@ impl Pilot {
         let mut peer_urls = self.config.advertise_peer_urls.to_strings();
         peer_urls.extend(registered.iter().flat_map(|member| member.peer_urls.clone()));
         peer_urls.dedup();
+        let removed = || state.members.removed.iter().map(|id| id.0).collect();
         TimelineReport {
+            removed: (!state.timeline().ancestors.is_empty()).then(removed),
             peer_urls,
             cluster: self.handle.identity().cluster.0,
             timeline: Timeline::clone(state.timeline()),

@@ -174,8 +174,10 @@ pub(crate) async fn list_of(
                 let is_other = |peer: TimelineReport| {
                     !peer.has_leader && own.compare(&peer.timeline).is_fork()
                 };
-                let is_former = !own.ancestors.is_empty()
-                    && timeline_at(&url.to_string(), reach).await.is_some_and(is_other);
+                let report = timeline_at(&url.to_string(), reach).await;
+                let first_revision = report.as_ref().and_then(|it| it.forks.first_revision);
+                let is_former = !own.ancestors.is_empty() && report.is_some_and(is_other);
+                let found = Membership { first_revision, ..found };
                 return Some(found).filter(|found| !found.members.is_empty() && !is_former);
             }
             Err(error) => tracing::debug!("error" = error, "failed to get cluster response"),
@@ -271,7 +273,7 @@ async fn members_of(url: &Url, reach: &Reach<'_>) -> Result<Membership, String> 
     let (answer, cluster) = answer.map_err(silent)??;
     let cluster = cluster.ok_or("the answer has no header x-etcd-cluster-id")?;
     let members = serde_json::from_slice(&answer).map_err(described)?;
-    Ok(Membership { cluster, members })
+    Ok(Membership { cluster, members, first_revision: None })
 }
 
 async fn page(

@@ -141,7 +141,8 @@ pub(crate) fn conclude(
 
 fn leave_note(plan: &Plan, note: RepairNote, failure: &Failure) -> Result<(), datadir::Error> {
     // An emptied member may have bootstrapped a timeline. That has no data, so a repair may end it.
-    if matches!(failure, Failure::Stopped(StopReason::Emptied { .. })) {
+    if matches!(failure, Failure::Stopped(StopReason::Emptied { .. } | StopReason::NotRestored(_)))
+    {
         plan.recovery_files().set_timeline(&TimelineRecord::default())?;
     }
     plan.data.leave_note(note, &failure.text())

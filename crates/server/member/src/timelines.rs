@@ -81,7 +81,8 @@ impl MonitorTask {
                 }
                 Effect::CheckQuorum => Event::QuorumChecked(self.pilot.has_quorum().await),
                 Effect::Announce(url) => {
-                    let report = self.pilot.timeline_report();
+                    // An announcement fences no member, and its size is limited.
+                    let report = TimelineReport { removed: None, ..self.pilot.timeline_report() };
                     peer_client::announce(&url, &report, &self.plan.reach()).await;
                     return None;
                 }

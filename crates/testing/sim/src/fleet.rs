@@ -246,6 +246,7 @@ impl Fleet<'_> {
             applied,
             last: applied,
             timeline: Arc::default(),
+            revision: 1,
             is_open: false,
             is_undecided: false,
             has_users: false,

@@ -7,15 +7,29 @@ use units::Term;
 
 use super::*;
 
+const OWN: u64 = 7;
+
 fn record() -> TimelineRecord {
     let (voters, learners) = (vec!["voter".into()], vec!["learner".into()]);
     let timeline = "b,a@1".parse().unwrap();
-    TimelineRecord { cluster: 1, timeline, voters, learners, ..TimelineRecord::default() }
+    TimelineRecord {
+        cluster: 1,
+        member: Some(OWN),
+        timeline,
+        voters,
+        learners,
+        ..TimelineRecord::default()
+    }
 }
 
 fn report(url: &str, timeline: &str) -> (String, TimelineReport) {
     let (timeline, peer_urls) = (timeline.parse().unwrap(), vec![url.into()]);
     (url.into(), TimelineReport { cluster: 1, timeline, peer_urls, ..TimelineReport::default() })
+}
+
+fn removing(id: u64, timeline: &str) -> [(String, TimelineReport); 1] {
+    let (url, report) = report("voter", timeline);
+    [(url, TimelineReport { removed: Some(vec![id]), ..report })]
 }
 
 fn fence_at(url: &str, timeline: &str) -> Option<Fence> {
@@ -73,24 +87,25 @@ fn a_copy_at_the_url_of_a_member_that_has_never_run_does_not_fence() {
 }
 
 #[test]
-fn a_forced_voter_fences_an_unrelated_cluster_only_if_that_was_bootstrapped_without_it() {
-    let emptied = || TimelineRecord {
-        timeline: "e".parse().unwrap(),
-        missing_since_bootstrap: vec!["voter".into()],
-        ..record()
-    };
-    let forced = [report("voter", "c,b@5,a@1+0")];
+fn a_force_that_has_not_removed_the_member_counts_as_a_restore() {
+    let restore = |id| record().examine(&removing(id, "c,b@5,a@1"), None).map(|it| it.restore());
+    assert_eq!([restore(OWN), restore(8)], [Some(None), Some(Some(TimelineId(0xc)))]);
+}
+
+#[test]
+fn a_forced_voter_fences_a_member_that_has_bootstrapped_again_with_a_removed_id() {
+    let emptied = || TimelineRecord { timeline: "e".parse().unwrap(), ..record() };
+    let forced = removing(OWN, "c,b@5,a@1+0");
     let mut fence = emptied().examine(&forced, None).unwrap();
     let (last_term, term_at_index) = (Term(2), None);
     fence.count_writes(DataExtent { revision: 3, unapplied_writes: 0, last_term, term_at_index });
     assert!(fence.to_string().contains("without its data; this member has 2 writes"), "{fence}");
     assert_eq!(fence.restore(), None);
 
-    for (url, timeline) in [("voter", "c"), ("voter", "c,b@5+0,a@1"), ("learner", "c,b@5")] {
-        assert_eq!(emptied().examine(&[report(url, timeline)], None), None, "{url} {timeline}");
+    for (id, timeline) in [(OWN, "c"), (OWN, "c,b@5+0,a@1"), (8, "c,b@5")] {
+        assert_eq!(emptied().examine(&removing(id, timeline), None), None, "{id} {timeline}");
     }
     for mut spared in [
-        TimelineRecord { missing_since_bootstrap: Vec::new(), ..emptied() },
         TimelineRecord { cluster: 2, ..emptied() },
         TimelineRecord { timeline: "e,d@9+0".parse().unwrap(), ..emptied() },
     ] {

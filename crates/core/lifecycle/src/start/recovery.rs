@@ -10,7 +10,7 @@ use recovery::TimelineId;
 
 use super::{Lifecycle, end};
 use crate::effect::{Cause, Effect, Next, StartRefusal};
-use crate::facts::MemberView;
+use crate::facts::{LogSummary, MemberView};
 use crate::fencing::{DataExtent, TimelineRecord, TimelineReport, log_conflict};
 use crate::force::{ForcePlan, ForceRecord, ForceRefusal, ForceTiming, LastStart, RecoveryFacts};
 use crate::stop::StopReason;
@@ -167,6 +167,26 @@ impl Lifecycle {
             record.note_force(log.last);
         }
         vec![Effect::FinishForce(Box::new(record)), save, Effect::LogForce(log.hard_state.commit)]
+    }
+
+    /// Records the revision of a bootstrap member, before its peers can ask for it.
+    pub(super) fn record_first_revision(&self, view: &MemberView) -> Option<Effect> {
+        // The autopilot draws new IDs for each bootstrap, so no restored member has them.
+        let stored = &self.recovery.as_ref().filter(|it| !it.has_autopilot)?.facts.timeline;
+        let mut record = match self.log {
+            Some(log) if log.is_restored() && !self.flags.force_new => stored.clone(),
+            log if log.is_none_or(LogSummary::is_unused) && !self.flags.joins => {
+                TimelineRecord::default()
+            }
+            _ => return None,
+        };
+        record.forks.first_revision = Some(view.revision);
+        (!view.was_led() && record != *stored).then(|| Effect::SaveTimeline(Box::new(record)))
+    }
+
+    /// Whether an earlier start has recorded that the member is a bootstrap member.
+    pub(super) fn has_bootstrapped(&self) -> bool {
+        self.recovery.as_ref().is_some_and(|it| it.facts.timeline.forks.first_revision.is_some())
     }
 
     pub(super) fn start_monitor(&self) -> Option<Effect> {

@@ -122,7 +122,7 @@ fn a_founder_beside_etcd_opens_its_engine_before_it_has_a_log() {
 #[test]
 fn an_emptied_member_is_repaired_although_its_flags_are_old() {
     let members: Vec<Member> = (1..=4).map(|id| member(id, &["http://client"])).collect();
-    let known = Membership { cluster: IDENTITY.cluster, members };
+    let known = Membership { cluster: IDENTITY.cluster, members, first_revision: None };
     let matched = || Event::Matched {
         known: known.clone(),
         own: Some(IDENTITY.node),
@@ -144,7 +144,11 @@ fn an_emptied_member_is_repaired_although_its_flags_are_old() {
 #[test]
 fn a_removed_member_does_not_bootstrap_its_cluster_again() {
     let after = |cluster, members| {
-        asking(Flags::default()).next(Event::Listed(Some(Membership { cluster, members })))
+        asking(Flags::default()).next(Event::Listed(Some(Membership {
+            cluster,
+            members,
+            first_revision: None,
+        })))
     };
     let (own, started) = (IDENTITY.cluster, || member(2, &["http://client"]));
     let removed = Effect::End { refusal: Some(StartRefusal::Removed), next: Next::Retire };

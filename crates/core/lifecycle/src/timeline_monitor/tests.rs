@@ -31,6 +31,7 @@ fn observed(others: &[u64], leader: Option<u64>) -> Event {
         applied: Position::default(),
         last: Position::default(),
         timeline: Arc::new("a".parse().unwrap()),
+        revision: 1,
         is_open: false,
         is_undecided: false,
         has_users: false,

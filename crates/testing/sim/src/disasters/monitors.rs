@@ -53,6 +53,7 @@ impl DisasterRun<'_> {
             revision: other.revision(),
             has_leader: self.quorum_of(peer).is_some(),
             peer_urls: vec![url.into()],
+            removed: Some(other.removed.iter().map(|id| *id as u64).collect()),
             forks: other.record.forks.clone(),
         })
     }
@@ -62,9 +63,18 @@ impl DisasterRun<'_> {
     pub(super) fn successor_at(&self, at: usize, peer: usize) -> Option<ForkCause> {
         let (own, other) = (self.disk(at), self.reaches(at, peer).then(|| self.disk(peer))?);
         let counts = own.was_led && other.was_led && !own.rejected.contains(&other.history);
-        let first = other.forks.iter().position(|(parent, _)| counts && *parent == own.history)?;
-        let mut causes = other.forks[first..].iter().map(|(_, cause)| *cause);
-        Some(causes.find(|cause| *cause != ForkCause::Forced).unwrap_or(ForkCause::Forced))
+        let is_removed = other.removed.contains(&at);
+        let Some(first) = other.forks.iter().position(|(parent, _)| *parent == own.history) else {
+            let is_second_bootstrap = counts && is_removed && own.forks.is_empty();
+            let last = other.forks.last().map(|(_, cause)| *cause);
+            return last.filter(|cause| is_second_bootstrap && *cause == ForkCause::Forced);
+        };
+        let is_forced = other.forks[first..].iter().all(|(_, cause)| *cause == ForkCause::Forced);
+        counts.then_some(if is_forced && is_removed {
+            ForkCause::Forced
+        } else {
+            ForkCause::Restored(0)
+        })
     }
 
     /// Stores a record, and checks the fence that it adds.
@@ -87,7 +97,10 @@ impl DisasterRun<'_> {
             );
             let pair = (own.history, self.disk(peer).history);
             let is_known = [at, peer].iter().any(|it| self.disk(*it).survived.contains(&pair));
-            ensure!(!is_known, "the restore on machine {peer} ends the working cluster of {at}");
+            ensure!(
+                !is_known || cause == Some(ForkCause::Forced),
+                "the restore on machine {peer} ends the working cluster of {at}"
+            );
             self.tally.note("disaster: fenced");
             let disk = self.disk_mut(at);
             (disk.must_stay_out, disk.fenced_by) = (cause == Some(ForkCause::Forced), pair.1);

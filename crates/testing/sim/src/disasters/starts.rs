@@ -82,6 +82,7 @@ impl DisasterRun<'_> {
             applied: LAST,
             last: LAST,
             timeline: Arc::new(disk.timeline.clone()),
+            revision: disk.revision(),
             is_open: false,
             is_undecided: false,
             has_users: false,

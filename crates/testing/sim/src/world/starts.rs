@@ -175,7 +175,7 @@ impl World {
         let mut members = self.newest().voters;
         members.retain(|voter| *voter != id);
         let members = members.into_iter().chain([id]).map(described).collect();
-        Some(Membership { cluster: CLUSTER, members })
+        Some(Membership { cluster: CLUSTER, members, first_revision: None })
     }
 
     /// What a peer answers. A member that has lost data, or was added later, may not know that
@@ -185,7 +185,11 @@ impl World {
         let answers = peer != id && (knows_all || !self.members[&id].is_emptied);
         let state = self.published_at(peer).filter(|_| answers && self.is_connected(id, peer))?;
         let members: Vec<_> = state.members.current.values().cloned().collect();
-        (!members.is_empty()).then_some(Membership { cluster: CLUSTER, members })
+        (!members.is_empty()).then_some(Membership {
+            cluster: CLUSTER,
+            members,
+            first_revision: None,
+        })
     }
 
     /// All members report whether the cluster is open.

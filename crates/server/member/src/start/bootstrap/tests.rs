@@ -78,7 +78,8 @@ async fn a_member_finds_itself_in_an_existing_cluster() {
     let url = "http://127.0.0.1:2";
     let members = vec![member(9, url, &["http://127.0.0.1:3"]), member(7, OWN, &[])];
     let compared = async |cluster: String| {
-        let known = Membership { cluster: ClusterId(0xc1), members: members.clone() };
+        let known =
+            Membership { cluster: ClusterId(0xc1), members: members.clone(), first_revision: None };
         let config = config("a", &cluster, &["--initial-cluster-state=existing"]);
         let Event::Matched { own, mismatch, .. } = compare(&config, known).await else {
             panic!("the comparison has another result")
