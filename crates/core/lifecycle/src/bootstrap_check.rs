@@ -4,9 +4,8 @@
 //!
 //! - A member has only the entries of a founder, and a peer knows that it has run before. Its
 //!   directory was emptied, so it stops.
-//! - A peer has bootstrapped with another revision, because only one of the two was restored, or
-//!   from another snapshot. Their logs match, so Raft would never copy the data. An empty member
-//!   stops, and a restored one ignores that peer.
+//! - Of the member and a peer, one was restored and the other began empty. Their logs match, so
+//!   Raft would never copy the data. An empty member stops, and a restored one ignores that peer.
 //! - A new cluster has no version yet, and a founder runs etcd. The member opens the cluster.
 //! - An open cluster has no leader, and a majority has left etcd for a closed cluster. The member
 //!   stops, and is repaired.
@@ -84,8 +83,8 @@ pub struct BootstrapCheck {
     /// What the member knew at the beginning of this round.
     view: Option<Box<MemberView>>,
     has_warned: bool,
-    /// The peers whose other first revision was logged.
-    mismatched: BTreeSet<NodeId>,
+    /// The peers that were logged as having begun empty.
+    empty_peers: BTreeSet<NodeId>,
     steps: VecDeque<Effect>,
 }
 
@@ -100,7 +99,7 @@ impl BootstrapCheck {
             named,
             view: None,
             has_warned: false,
-            mismatched: BTreeSet::new(),
+            empty_peers: BTreeSet::new(),
             steps,
         })
     }
@@ -148,12 +147,14 @@ impl BootstrapCheck {
                 continue;
             }
             if !known.has_run(own) {
-                match known.first_revision.filter(|it| *it != view.revision && !view.was_led()) {
-                    None => steps.push(Effect::Trust(Some(witness))),
-                    Some(_) if view.revision == EMPTY_REVISION => {
+                let first_revision = known.first_revision.filter(|_| !view.was_led());
+                let peer_began_empty = first_revision.map(|it| it == EMPTY_REVISION);
+                match (view.revision == EMPTY_REVISION, peer_began_empty) {
+                    (true, Some(false)) => {
                         return alloc::vec![Effect::Stop(StopReason::NotRestored(witness))];
                     }
-                    Some(revision) => self.log_mismatch(witness, revision, view.revision),
+                    (false, Some(true)) => self.log_empty_peer(witness),
+                    _ => steps.push(Effect::Trust(Some(witness))),
                 }
             } else if !view.was_led() && !view.has_leader {
                 // With a leader, the member may have published its URLs during the question.
@@ -166,14 +167,12 @@ impl BootstrapCheck {
         steps
     }
 
-    fn log_mismatch(&mut self, peer: NodeId, remote_revision: i64, local_revision: i64) {
-        if self.mismatched.insert(peer) {
+    fn log_empty_peer(&mut self, peer: NodeId) {
+        if self.empty_peers.insert(peer) {
             warn!(
                 "remote-peer-id" = %peer,
-                "remote-first-revision" = remote_revision,
-                "local-first-revision" = local_revision,
                 "remedy" = "restore the same snapshot with the same flags on all members",
-                "ignoring a peer that was not restored from this member's snapshot"
+                "ignoring a peer that was not restored, but has started empty"
             );
         }
     }
