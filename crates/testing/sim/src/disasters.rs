@@ -84,6 +84,8 @@ struct DiskImage {
     was_led: bool,
     voters: BTreeSet<usize>,
     removed: BTreeSet<usize>,
+    /// The member whose ID is in the record of a clone that has not run yet.
+    cloned_from: Option<usize>,
     record: TimelineRecord,
     force: ForceRecord,
     /// The histories that this one comes from, each with the way in which it was left.

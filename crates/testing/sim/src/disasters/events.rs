@@ -77,9 +77,10 @@ impl DisasterRun<'_> {
     }
 
     fn clone_disk(&mut self, at: usize) -> &'static str {
-        let original = self.hosts[self.random.below(PRODUCTION)].disk.clone();
-        let Some(disk) = original else { return "nothing to clone" };
-        self.install([at], DiskImage { force: Default::default(), ..disk });
+        let original = self.random.below(PRODUCTION);
+        let Some(disk) = self.hosts[original].disk.clone() else { return "nothing to clone" };
+        let cloned_from = Some(original);
+        self.install([at], DiskImage { force: Default::default(), cloned_from, ..disk });
         (self.hosts[at].has_force_flag, self.hosts[at].is_force_wanted) = (true, true);
         self.tally.note("disaster: cloned");
         "cloned, with the force flag"

@@ -16,6 +16,7 @@ use crate::violation::{Violation, ensure};
 impl DisasterRun<'_> {
     /// Lets a tick pass. All requests of the monitor end within it.
     pub(super) fn monitor(&mut self, at: usize) -> Result<(), Violation> {
+        self.disk_mut(at).cloned_from = None;
         let own = self.disk(at);
         let has_removed = |peer: &usize| {
             let other = self.reaches(at, *peer).then(|| self.disk(*peer));
@@ -63,7 +64,7 @@ impl DisasterRun<'_> {
     pub(super) fn successor_at(&self, at: usize, peer: usize) -> Option<ForkCause> {
         let (own, other) = (self.disk(at), self.reaches(at, peer).then(|| self.disk(peer))?);
         let counts = own.was_led && other.was_led && !own.rejected.contains(&other.history);
-        let is_removed = other.removed.contains(&at);
+        let is_removed = other.removed.contains(&own.cloned_from.unwrap_or(at));
         let Some(first) = other.forks.iter().position(|(parent, _)| *parent == own.history) else {
             let is_second_bootstrap = counts && is_removed && own.forks.is_empty();
             let last = other.forks.last().map(|(_, cause)| *cause);

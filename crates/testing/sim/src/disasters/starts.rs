@@ -216,7 +216,7 @@ impl DisasterRun<'_> {
         (disk.history, disk.timeline) = (history, timeline.or_id(TimelineId(history)));
         disk.removed.extend(std::mem::replace(&mut disk.voters, [at].into()));
         disk.removed.remove(&at);
-        disk.was_led = true;
+        (disk.was_led, disk.cloned_from) = (true, None);
         Ok(())
     }
 
