@@ -75,7 +75,7 @@ const FORCE_AFTER_EMPTY_BOOT: &[Step] = &[
     step("reinstall abc", "abc"),
     step("stop a", "bc"),
     step("use-copy a", "bc"),
-    step("force a", "a"),
+    step("force-stale a", "a"),
 ];
 
 const RESTORE_ALL: &[Step] = &[

@@ -57,6 +57,7 @@ impl Site {
                 "stop" => self.stop(at),
                 "start" => self.start(at, &[]),
                 "force" => self.start(at, &[FORCE]),
+                "force-stale" => self.force_stale(at),
                 "remove" => self.remove(at),
                 "add" => self.add(at),
                 "reinstall" => self.reinstall(at),
@@ -115,6 +116,17 @@ impl Site {
         member.remove_flags(FORCE);
         flags.iter().for_each(|flag| member.add_flag((*flag).to_owned()));
         member.spawn();
+    }
+
+    /// Forces a member whose log is shorter than the running leader believes. etcd panics if a
+    /// heartbeat arrives before it has removed that leader, so its peers pause until then.
+    fn force_stale(&mut self, at: usize) {
+        let is_etcd = self.member(at).server().path != Server::under_test().path;
+        let paused = if is_etcd { self.cluster.running() } else { Vec::new() };
+        paused.iter().for_each(|peer| self.member(*peer).pause());
+        self.start(at, &[FORCE]);
+        self.member(at).wait_until_ready();
+        paused.iter().for_each(|peer| self.member(*peer).resume());
     }
 
     fn stop(&mut self, at: usize) {
