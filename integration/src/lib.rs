@@ -31,6 +31,7 @@
 //! [`Cluster::start`], then `tests/blackbox`, which has one file per topic. `integration/setup`
 //! installs etcd's own programs.
 
+mod cgroup;
 mod client;
 mod cluster;
 mod etcdctl;
@@ -45,6 +46,7 @@ mod spoiled;
 mod tools;
 mod workload;
 
+pub use cgroup::Cgroup;
 pub use client::{Client, Consistency, Dialer, Failure, Record, Status, User};
 pub use cluster::{Cluster, Joining};
 pub use etcdctl::Etcdctl;

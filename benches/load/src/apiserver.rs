@@ -16,7 +16,7 @@ use crate::histogram::Histogram;
 use crate::options::within;
 use crate::report::Report;
 use crate::runner::Runner;
-use crate::secured::{HttpsClient, SecuredMember};
+use crate::secured::{HttpsClient, SecuredCluster};
 use crate::side::{ETCD, Side, Tested, names, pids};
 use crate::usage::{MIB, Usage, peak_resident};
 use crate::wire::Broken;
@@ -56,7 +56,7 @@ pub struct Apiserver {
 }
 
 /// The client side of a running kube-apiserver.
-struct ApiEndpoint {
+pub(crate) struct ApiEndpoint {
     url: String,
     connector: Connector,
 }
@@ -72,7 +72,7 @@ impl Apiserver {
     }
 
     fn measure(&self, runner: &mut Runner, side: &Side) -> Result<(), Broken> {
-        let mut member = SecuredMember::start(side)?;
+        let mut member = SecuredCluster::start(side)?;
         let pid = pids(&mut member.cluster)[0];
         let seconds = |time: Duration| [Figure("seconds", time.as_secs_f64(), Goal::Cost)];
 
@@ -101,7 +101,7 @@ impl Apiserver {
 
 impl ApiEndpoint {
     /// Starts an API server, and waits until it is ready and has filled its watch cache.
-    fn start(member: &SecuredMember, flags: &[&str]) -> (Process, Self) {
+    pub(crate) fn start(member: &SecuredCluster, flags: &[&str]) -> (Process, Self) {
         let (address, directory) = (free_address(), member.certificates.path().to_string_lossy());
         let (host, port) = address.split_once(':').expect("an address has a port");
         let mut command = Command::new(Tools::installed().kubernetes().join("kube-apiserver"));
@@ -121,7 +121,7 @@ impl ApiEndpoint {
         (process, api)
     }
 
-    fn connect(&self) -> Result<HttpsClient, Broken> {
+    pub(crate) fn connect(&self) -> Result<HttpsClient, Broken> {
         HttpsClient::connect(&self.connector, &self.url)
     }
 

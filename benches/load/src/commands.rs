@@ -17,7 +17,7 @@ use crate::pool::Pool;
 use crate::report::Report;
 use crate::request::{PREFIX, PUT, VALUE_BYTES};
 use crate::runner::Runner;
-use crate::secured::{HttpsClient, SecuredMember};
+use crate::secured::{HttpsClient, SecuredCluster};
 use crate::shell::Shell;
 use crate::side::{ETCD, Side, Tested, names};
 use crate::snapshot::wait_until_idle;
@@ -211,7 +211,7 @@ fn requests(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
     });
     drop(cluster);
 
-    let mut member = SecuredMember::start(side)?;
+    let mut member = SecuredCluster::start(side)?;
     let url = member.cluster.members[0].client_url.clone();
     Shell::new(side, &mut member.cluster)?.measure(runner, "1,000 mTLS handshakes", || {
         (0..1_000).try_for_each(|_| {

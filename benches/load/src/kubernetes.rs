@@ -28,6 +28,7 @@ mod objects;
 mod picture;
 mod requests;
 mod samples;
+mod scale;
 mod summary;
 mod updates;
 mod watches;
@@ -76,8 +77,10 @@ pub struct Kubernetes {
     reference: String,
     #[command(flatten)]
     scenario: Scenario,
+    #[command(flatten)]
+    large: scale::ScaleOptions,
     /// The folder for samples.csv, KUBERNETES.md and kubernetes.svg.
-    #[arg(long)]
+    #[arg(long, default_value = "target/bench/kubernetes")]
     output: PathBuf,
     /// A second folder for the table and the plot.
     #[arg(long)]
@@ -88,6 +91,10 @@ impl Kubernetes {
     /// Runs the benchmark, and prints its report. Returns whether etcdd has kept its guarantees.
     pub fn run(&self) -> Result<bool, Broken> {
         let sides = self.tested.after(Some(&*self.reference).filter(|name| *name != "none"))?;
+        if let Some(run) = self.large.scale {
+            let Scenario { duration, updates_per_second } = self.scenario;
+            return self.large.run(run, &sides, updates_per_second, duration);
+        }
         let (samples, measured) = run(&sides, self.scenario, &self.output)?;
         let report = summary::report(names(&sides), self.scenario, &samples, &measured);
         let picture = picture::draw(&report, &samples, self.scenario.sample_interval());

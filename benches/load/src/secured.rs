@@ -1,4 +1,4 @@
-//! A single member that requires mTLS, and an HTTPS client with a certificate for it.
+//! A cluster that requires mTLS, and an HTTPS client with a certificate for it.
 
 use std::error::Error;
 use std::fs;
@@ -18,11 +18,13 @@ use tower_service::Service;
 use crate::side::Side;
 use crate::wire::Broken;
 
-pub(crate) struct SecuredMember {
+pub(crate) struct SecuredCluster {
     pub(crate) cluster: Cluster,
     /// Contains `ca.pem`, and `root.pem` with `root-key.pem`, which servers and clients share.
     pub(crate) certificates: TempDir,
+    /// For HTTP/1.1.
     pub(crate) connector: Connector,
+    pub(crate) grpc: Connector,
 }
 
 /// One HTTP/1.1 connection.
@@ -31,8 +33,15 @@ pub(crate) struct HttpsClient {
     sender: SendRequest<Full<Bytes>>,
 }
 
-impl SecuredMember {
+impl SecuredCluster {
+    /// Starts a single member.
     pub(crate) fn start(side: &Side) -> Result<Self, Broken> {
+        let mut this = Self::prepare(side, 1, &[])?;
+        this.cluster.start_all();
+        Ok(this)
+    }
+
+    pub(crate) fn prepare(side: &Side, members: usize, more: &[&str]) -> Result<Self, Broken> {
         let (certificates, ca) = (TempDir::new()?, Authority::new("benchmark"));
         let (directory, host) = (certificates.path(), own_host());
         let trusted = directory.join("ca.pem");
@@ -42,16 +51,21 @@ impl SecuredMember {
         let settings = Settings { own, trusted: Some(trusted), ..Settings::default() };
 
         let flags = member_tls_flags(directory, "root");
-        let flags = Vec::from_iter(flags.iter().map(String::as_str));
-        let mut cluster = Cluster::prepare_secured(&side.server, 1, &flags);
+        let flags = Vec::from_iter(flags.iter().map(String::as_str).chain(more.iter().copied()));
+        let mut cluster = Cluster::prepare_secured(&side.server, members, &flags);
         let grpc = Connector::new(&settings, &[b"h2"]);
+        let for_dialer = grpc.clone();
         let dialer = Dialer::new(move |endpoint| {
-            let grpc = grpc.clone();
+            let grpc = for_dialer.clone();
             async move { endpoint.connect_with_connector(grpc).await }
         });
         cluster.secure_clients(&dialer, client_tls_flags(directory, "root"));
-        cluster.start_all();
-        Ok(Self { cluster, certificates, connector: Connector::new(&settings, &[b"http/1.1"]) })
+        Ok(Self {
+            cluster,
+            certificates,
+            grpc,
+            connector: Connector::new(&settings, &[b"http/1.1"]),
+        })
     }
 }
 
@@ -85,6 +99,6 @@ impl HttpsClient {
     }
 }
 
-fn broken(error: impl Error) -> Broken {
+pub(crate) fn broken(error: impl Error) -> Broken {
     Broken(error.to_string())
 }

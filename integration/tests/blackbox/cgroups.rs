@@ -3,10 +3,9 @@
 //! `ETCDD_CGROUP_MIB=128,256,512` selects the limits, and more keys. If no cgroup can be made,
 //! etcd's peak decides what it has served, and etcdd gets `--memory-limit`.
 
-use std::path::{Path, PathBuf};
-use std::{env, fs, io, process, thread};
+use std::{env, io, process, thread};
 
-use integration::{Client, Cluster, Member, PATIENCE, Server, Tools};
+use integration::{Cgroup, Client, Cluster, Member, PATIENCE, Server, Tools};
 use prost::Message;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
@@ -88,9 +87,8 @@ impl Limited {
         member.data_dir = disk.path().join("data");
         let name = format!("etcdd-test-{}-{is_ours}", process::id());
         let cgroup = Cgroup::new(&name, limit_mib);
-        if let Some(Cgroup(path)) = &cgroup {
-            let enter = r#"echo $$ >"$0/cgroup.procs" && exec "$@""#;
-            member.run_by(&["sh", "-c", enter, path.to_str().expect("the path is text")]);
+        if let Some(cgroup) = &cgroup {
+            cgroup.add(member);
         } else {
             limit_mib = limit_mib.max(WITHOUT_CGROUP_MIB_MIN);
             if is_ours {
@@ -112,34 +110,6 @@ impl Limited {
 
     fn serves<E>(&mut self, call: impl FnOnce(&str) -> Result<(), E>) -> bool {
         call(&self.member().client_url).is_ok() && self.is_within_limit()
-    }
-}
-
-/// A cgroup below that of this process.
-struct Cgroup(PathBuf);
-
-impl Cgroup {
-    /// `None` if this process may not limit the memory of its children.
-    fn new(name: &str, limit_mib: usize) -> Option<Self> {
-        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
-        let versions =
-            [(":memory:/", "memory", "memory.limit_in_bytes"), ("::/", "", "memory.max")];
-        versions.into_iter().find_map(|(mark, mount, file)| {
-            let (_, parent) = own.lines().find_map(|line| line.split_once(mark))?;
-            let parent = Path::new("/sys/fs/cgroup").join(mount).join(parent);
-            parent.join("cgroup.procs").exists().then_some(())?;
-            let cgroup =
-                fs::create_dir(parent.join(name)).ok().map(|()| Self(parent.join(name)))?;
-            fs::write(cgroup.0.join(file), (limit_mib << 20).to_string()).ok().map(|()| cgroup)
-        })
-    }
-}
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir(&self.0) {
-            eprintln!("{} cannot be removed: {error}", self.0.display());
-        }
     }
 }
 

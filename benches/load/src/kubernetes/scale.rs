@@ -1,0 +1,96 @@
+//! The load of Kubernetes' largest clusters, with mTLS. One server runs at a time.
+//!
+//! ```text
+//!   comparison, endurance    what happens to the members, and what is measured
+//!      ├──► Site             the members
+//!      └──► Traffic          updates, watches and compactions; finds lost writes and events
+//!              └──► Values   pods from a real kube-apiserver, or random bytes
+//! ```
+
+mod comparison;
+mod endurance;
+mod ledger;
+mod site;
+mod traffic;
+mod values;
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+
+use self::traffic::Workload;
+use self::values::{ValueKind, Values};
+use crate::options::{Choice, within};
+use crate::report::Report;
+use crate::runner::Runner;
+use crate::side::{Side, names};
+use crate::wire::Broken;
+
+/// The options for a large store.
+#[derive(Args, Debug)]
+pub(super) struct ScaleOptions {
+    /// Runs this scenario with a large store instead.
+    #[arg(long, value_enum)]
+    pub(super) scale: Option<ScaleRun>,
+    /// The number of pods; default: that of the scenario.
+    #[arg(long, requires = "scale", value_parser = within(1_000..))]
+    pods: Option<usize>,
+    /// The values of the pods. `integration/setup kubernetes` installs the API server.
+    #[arg(long, value_enum, requires = "scale", default_value_t = ValueKind::Pods)]
+    values: ValueKind,
+    /// The size of incompressible values.
+    #[arg(long, requires = "scale", default_value_t = 10_000, value_parser = within(16..=50_000))]
+    value_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+pub(super) enum ScaleRun {
+    /// Three members with 150,000 pods: the steady load, a stopped follower and a new member.
+    Cluster,
+    /// One member in a cgroup of 1 GiB, with 670,000 pods and with a tenth of them.
+    Memory,
+    /// Three members for --minutes, with backups, rolling restarts and a replaced member.
+    Long,
+    /// One member with 10 million pods in a cgroup of 4 GiB: a compaction, a backup, a kill and a
+    /// second member.
+    Large,
+}
+
+impl ScaleOptions {
+    /// Prints the report. Returns whether no write or event was lost, and no step failed.
+    pub(super) fn run(
+        &self,
+        run: ScaleRun,
+        sides: &[Side],
+        updates_per_second: u32,
+        duration: Duration,
+    ) -> Result<bool, Broken> {
+        let values = match self.values {
+            ValueKind::Pods => Values::of_api_server(&sides[0])?,
+            ValueKind::Incompressible => Values::random(self.value_bytes),
+        };
+        let pods = self.pods.unwrap_or(match run {
+            ScaleRun::Cluster | ScaleRun::Long => 150_000,
+            ScaleRun::Memory => 670_000,
+            ScaleRun::Large => 10_000_000,
+        });
+        let settings = format!(
+            "{pods} values of {} bytes ({}), {updates_per_second} updates a second of pods and of \
+             node leases",
+            values.mean_bytes(),
+            self.values.name()
+        );
+        let workload = Workload { pods, values, updates_per_second };
+        // etcd has no scheduled backups, and does not support a store of that size.
+        let is_compared = matches!(run, ScaleRun::Cluster | ScaleRun::Memory);
+        let sides = if is_compared { sides } else { &sides[sides.len() - 1..] };
+        let mut runner = Runner::new(Report::new(names(sides), &settings));
+        runner.turns(&run.name(), sides, 1, |runner, side| match run {
+            ScaleRun::Cluster => comparison::cluster(runner, side, &workload),
+            ScaleRun::Memory => comparison::memory(runner, side, &workload),
+            ScaleRun::Long => endurance::long(runner, side, &workload, duration),
+            ScaleRun::Large => endurance::large(runner, side, &workload),
+        });
+        Ok(runner.finish())
+    }
+}

@@ -1,0 +1,354 @@
+//! The requests of API servers. Updates are compare-and-swap transactions at a fixed arrival rate,
+//! and each resource type has its own connection to each member.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use integration::eventually;
+use parking_lot::Mutex;
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::watch_client::WatchClient;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{
+    CompactionRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
+    WatchRequest,
+};
+use tls::Connector;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, sleep_until};
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint};
+
+use super::ledger::ObjectLedger;
+use super::site::{STEP_MAX, Site};
+use super::values::{PODS_PREFIX, Values, stamp_of};
+use crate::histogram::Histogram;
+use crate::message::number_in;
+use crate::pace::Pace;
+use crate::request::write_if_unchanged;
+use crate::secured::broken;
+use crate::watch::behind;
+use crate::wire::Broken;
+
+/// The most nodes that Kubernetes supports, and the size of a node's lease object.
+const NODES: usize = 5_000;
+const NODE_LEASE_BYTES: usize = 450;
+
+/// One for each API server.
+const WATCHERS: usize = 3;
+
+/// Limits the generator's memory while a server falls behind. The wait counts as latency.
+const IN_FLIGHT_MAX: u32 = 500;
+
+/// The size and the concurrency of the transactions that create the objects.
+const FILL_BYTES: usize = 200_000;
+const FILL_PUTS_MAX: usize = 128;
+const FILL_REQUESTS: usize = 8;
+
+/// The keys in a page of the final check. It stays below gRPC's usual message limit.
+const PAGE_KEYS: i64 = 20_000;
+
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Clone)]
+pub(super) struct Workload {
+    pub(super) pods: usize,
+    pub(super) values: Values,
+    /// The rate for pods, and again for node leases.
+    pub(super) updates_per_second: u32,
+}
+
+/// What the clients have measured in a period. Latencies count from when a write was due.
+#[derive(Default)]
+pub(super) struct Latencies {
+    pub(super) writes: Histogram,
+    pub(super) events: Histogram,
+    pub(super) failed_writes: u64,
+}
+
+/// A running load.
+pub(super) struct Traffic {
+    runtime: Runtime,
+    connector: Connector,
+    progress: Arc<Progress>,
+    resources: [Arc<Resource>; 2],
+    writers: Vec<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+struct Progress {
+    latencies: Mutex<Latencies>,
+    /// The first lost write or event.
+    violation: Mutex<Option<String>>,
+    /// The last revision that each watcher has received.
+    watched: [AtomicI64; WATCHERS],
+    is_stopping: AtomicBool,
+}
+
+struct Resource {
+    prefix: &'static str,
+    objects: usize,
+    values: Values,
+    origin: Instant,
+    channels: Mutex<Vec<Channel>>,
+    /// The position of the channel for updates. It advances after a failure.
+    writing_to: AtomicUsize,
+    ledger: Mutex<ObjectLedger>,
+    progress: Arc<Progress>,
+}
+
+impl Traffic {
+    /// Creates the objects, compacts, and starts the load.
+    pub(super) fn start(site: &mut Site, workload: &Workload) -> Result<Self, Broken> {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let progress = Arc::new(Progress::default());
+        let resources = [
+            (PODS_PREFIX, workload.pods, workload.values.clone()),
+            ("/registry/leases/", NODES, Values::random(NODE_LEASE_BYTES)),
+        ];
+        let resources = resources.map(|(prefix, objects, values)| {
+            let ledger = Mutex::new(ObjectLedger::new(Vec::new(), 0));
+            let (channels, writing_to) = Default::default();
+            let (origin, progress) = (Instant::now(), Arc::clone(&progress));
+            let resource = Resource {
+                prefix,
+                objects,
+                values,
+                origin,
+                channels,
+                writing_to,
+                ledger,
+                progress,
+            };
+            Arc::new(resource)
+        });
+        let connector = site.secured.grpc.clone();
+        let mut this = Self { runtime, connector, progress, resources, writers: Vec::new() };
+        this.connect(site)?;
+        let [pods, leases] = this.resources.clone();
+        this.runtime.block_on(leases.fill(0))?;
+        let revision = this.runtime.block_on(pods.fill(WATCHERS))?;
+        this.compact(revision)?;
+        this.connect(site)?;
+        for watcher in 0..WATCHERS {
+            this.progress.watched[watcher].store(revision, Relaxed);
+            this.runtime.spawn(Arc::clone(&pods).watch(watcher));
+        }
+        let pace = Pace::new(Instant::now(), workload.updates_per_second);
+        this.writers.extend([pods, leases].map(|it| this.runtime.spawn(it.write(pace))));
+        Ok(this)
+    }
+
+    /// Uses the running members from now on, and sends the updates to their leader.
+    pub(super) fn connect(&self, site: &mut Site) -> Result<(), Broken> {
+        let urls = site.endpoints_from_leader();
+        let _entered = self.runtime.enter();
+        for resource in &self.resources {
+            let channels = urls.iter().map(|url| {
+                let endpoint = Endpoint::from_shared(url.clone()).map_err(broken)?;
+                Ok(endpoint.timeout(STEP_MAX).connect_with_connector_lazy(self.connector.clone()))
+            });
+            *resource.channels.lock() = channels.collect::<Result<_, Broken>>()?;
+            resource.writing_to.store(0, Relaxed);
+        }
+        Ok(())
+    }
+
+    /// The measurements since the last call.
+    pub(super) fn take_latencies(&self) -> Latencies {
+        mem::take(&mut self.progress.latencies.lock())
+    }
+
+    /// The newest revision that all watchers have received.
+    pub(super) fn watched_revision(&self) -> i64 {
+        self.progress.watched.iter().map(|last| last.load(Relaxed)).fold(i64::MAX, i64::min)
+    }
+
+    /// Compacts, and returns the time until the member has removed the history.
+    pub(super) fn compact(&self, revision: i64) -> Result<Duration, Broken> {
+        let (began, request) = (Instant::now(), CompactionRequest { revision, physical: true });
+        self.runtime.block_on(self.resources[0].client().compact(request)).map_err(broken)?;
+        Ok(began.elapsed())
+    }
+
+    /// Stops the load. Fails if a write or an event was lost, or if the members' hashes differ.
+    pub(super) fn finish(mut self, site: &mut Site) -> Result<(), Broken> {
+        self.progress.is_stopping.store(true, Relaxed);
+        for writer in mem::take(&mut self.writers) {
+            self.runtime.block_on(writer).map_err(broken)?;
+        }
+        self.connect(site)?;
+        for resource in &self.resources {
+            self.runtime.block_on(resource.check_store())?;
+        }
+        eventually(STEP_MAX, "the events of all writes", || {
+            let is_decided = self.progress.violation.lock().is_some()
+                || self.resources[0].ledger.lock().are_watchers_current();
+            is_decided.then_some(()).ok_or("a watcher lacks some")
+        });
+        site.secured.cluster.wait_for_same_hashes();
+        self.progress.violation.lock().take().map_or(Ok(()), |violation| Err(Broken(violation)))
+    }
+}
+
+impl Resource {
+    /// Neighboring objects are in different namespaces, so keys are not created in their order.
+    fn key(&self, object: usize) -> Bytes {
+        format!("{}namespace-{:03}/object-{object:010}", self.prefix, object % 500).into()
+    }
+
+    fn channel(&self, position: usize) -> Channel {
+        let channels = self.channels.lock();
+        channels[position % channels.len()].clone()
+    }
+
+    fn client(&self) -> KvClient<Channel> {
+        KvClient::new(self.channel(self.writing_to.load(Relaxed)))
+    }
+
+    fn report(&self, checked: Result<(), String>) {
+        if let Err(violation) = checked {
+            self.progress.violation.lock().get_or_insert(format!("{}: {violation}", self.prefix));
+        }
+    }
+
+    /// Creates the objects, and returns the last revision.
+    async fn fill(&self, watchers: usize) -> Result<i64, Broken> {
+        let puts = (FILL_BYTES / self.values.mean_bytes()).clamp(1, FILL_PUTS_MAX);
+        let requests = stream::iter((0..self.objects).step_by(puts)).map(async |first| {
+            let objects = first..self.objects.min(first + puts);
+            let success = objects.clone().map(|object| {
+                let (key, value) = (self.key(object), self.values.stamped(object, Duration::ZERO));
+                let put = PutRequest { key, value, ..PutRequest::default() };
+                RequestOp { request: Some(Request::RequestPut(put)) }
+            });
+            let request = TxnRequest { success: success.collect(), ..TxnRequest::default() };
+            let header = self.client().txn(request).await?.into_inner().header;
+            Ok::<_, Status>(vec![header.unwrap_or_default().revision; objects.len()])
+        });
+        let revisions = requests.buffered(FILL_REQUESTS).try_concat().await.map_err(broken)?;
+        let last = revisions.iter().copied().fold(0, i64::max);
+        *self.ledger.lock() = ObjectLedger::new(revisions, watchers);
+        Ok(last)
+    }
+
+    /// Updates random objects until the load stops, and waits for the last responses.
+    async fn write(self: Arc<Self>, pace: Pace) {
+        let mut rng = fastrand::Rng::with_seed(2);
+        let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX as usize));
+        for number in (0..).take_while(|_| !self.progress.is_stopping.load(Relaxed)) {
+            let due = pace.due(number);
+            sleep_until(due.into()).await;
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            let (object, compared) = loop {
+                let object = rng.usize(..self.objects);
+                if let Some(revision) = self.ledger.lock().begin_update(object) {
+                    break (object, revision);
+                }
+            };
+            let this = Arc::clone(&self);
+            tokio::spawn(async move {
+                this.update(object, compared, due).await;
+                drop(permit);
+            });
+        }
+        drop(permits.acquire_many(IN_FLIGHT_MAX).await);
+    }
+
+    async fn update(&self, object: usize, mut compared: i64, due: Instant) {
+        let (key, value) = (self.key(object), self.values.stamped(object, due - self.origin));
+        let position = self.writing_to.load(Relaxed);
+        let revision = loop {
+            let request = write_if_unchanged(&key, compared, Some(value.clone()), 0);
+            let Ok(response) = self.client().txn(request).await else { break None };
+            let mut response = response.into_inner();
+            if response.succeeded {
+                break Some(response.header.unwrap_or_default().revision);
+            }
+            let stored = match response.responses.pop().and_then(|read| read.response) {
+                Some(Response::ResponseRange(mut range)) => range.kvs.pop(),
+                _ => None,
+            };
+            compared = stored.map_or(0, |stored| stored.mod_revision);
+            self.report(self.ledger.lock().check_stored(object, compared));
+        };
+        self.ledger.lock().end_update(object, revision);
+        let mut latencies = self.progress.latencies.lock();
+        latencies.writes.note(due.elapsed());
+        if revision.is_none() {
+            latencies.failed_writes += 1;
+            self.writing_to.fetch_max(position + 1, Relaxed);
+        }
+    }
+
+    /// Watches all objects, and resumes at the next member whenever the stream breaks.
+    async fn watch(self: Arc<Self>, watcher: usize) {
+        for position in watcher.. {
+            // Members are stopped on purpose. `finish` notices a watcher that cannot resume.
+            drop(self.watch_at(self.channel(position), watcher).await);
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn watch_at(&self, channel: Channel, watcher: usize) -> Result<(), Status> {
+        let last = &self.progress.watched[watcher];
+        let create = WatchCreateRequest {
+            key: self.prefix.into(),
+            range_end: behind(self.prefix).into(),
+            start_revision: last.load(Relaxed) + 1,
+            prev_kv: true,
+            ..WatchCreateRequest::default()
+        };
+        let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
+        let requests = stream::iter([create]).chain(stream::pending());
+        let mut responses = client.watch(requests).await?.into_inner();
+        while let Some(response) = responses.message().await? {
+            if response.canceled {
+                self.report(Err(format!("watcher {watcher} was canceled: {response:?}")));
+            }
+            for event in response.events {
+                let (stored, previous) = (event.kv.unwrap_or_default(), event.prev_kv.as_ref());
+                let Some((object, due)) = number_in(&stored.key).zip(stamp_of(&stored.value))
+                else {
+                    self.report(Err(format!("an event for {:?} was not written", stored.key)));
+                    continue;
+                };
+                let revision = stored.mod_revision;
+                self.report(self.ledger.lock().note_event(watcher, object, revision, previous));
+                last.store(revision, Relaxed);
+                self.progress.latencies.lock().events.note((self.origin + due).elapsed());
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the store has the last acknowledged write of every object.
+    async fn check_store(&self) -> Result<(), Broken> {
+        let (key, range_end) = (self.prefix.into(), behind(self.prefix).into());
+        let mut page = RangeRequest { key, range_end, ..RangeRequest::default() };
+        (page.keys_only, page.limit) = (true, PAGE_KEYS);
+        let mut found = 0;
+        loop {
+            let keys = self.client().range(page.clone()).await.map_err(broken)?.into_inner().kvs;
+            let Some(last) = keys.last() else { break };
+            page.key = [&last.key[..], &[0]].concat().into();
+            for (object, stored) in keys.iter().filter_map(|it| Some((number_in(&it.key)?, it))) {
+                self.report(self.ledger.lock().check_stored(object, stored.mod_revision));
+                found += 1;
+            }
+        }
+        if found != self.objects {
+            self.report(Err(format!("{found} of {} objects exist", self.objects)));
+        }
+        Ok(())
+    }
+}
