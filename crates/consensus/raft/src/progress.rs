@@ -5,6 +5,10 @@ use alloc::collections::VecDeque;
 use consensus::{Limits, PeerState};
 use units::{Index, Position};
 
+/// A probe waits one more heartbeat for each so many bytes before it is repeated. A 5 Mbit/s link
+/// carries them in the default interval, and would otherwise fill up with copies of the probe.
+const PROBE_BYTES_PER_HEARTBEAT: usize = 64 << 10;
+
 /// The leader's view of a peer's log (nextIndex and matchIndex in §3.5).
 ///
 /// # Invariants
@@ -38,6 +42,8 @@ pub(crate) struct Progress {
     pub(crate) reading: Option<Index>,
     /// The newest round of reads that the peer has confirmed.
     pub(crate) round: u64,
+    /// The heartbeats that pass before the last probe may be repeated.
+    probe_delay: usize,
 }
 
 /// What a leader may send to a peer.
@@ -80,6 +86,7 @@ impl Progress {
             nudged_by_read: false,
             reading: None,
             round: 0,
+            probe_delay: 0,
         }
     }
 
@@ -140,6 +147,10 @@ impl Progress {
             Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } => *waiting = false,
             Feeding::Replicate | Feeding::Snapshot(_) => {}
         }
+        if self.feeding == (Feeding::Probe { waiting: false }) && self.probe_delay > 0 {
+            self.feeding = Feeding::Probe { waiting: true };
+            self.probe_delay -= 1;
+        }
         // While clients write, some entries are unacknowledged in nearly every round of reads. One
         // empty message in a heartbeat interval is enough to find out whether they were lost.
         let is_behind = self.matched < last;
@@ -153,6 +164,7 @@ impl Progress {
 
     /// Handles a lost message. The leader must find the end of the peer's log again.
     pub(crate) fn lost_message(&mut self) {
+        self.probe_delay = 0;
         if self.feeding == Feeding::Replicate {
             self.probe(self.matched.next());
         }
@@ -180,7 +192,9 @@ impl Progress {
     pub(crate) fn sent(&mut self, entries: usize, bytes: usize, commit: Index) {
         let last = Index(self.next.0 + entries as u64 - 1);
         match &mut self.feeding {
-            Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } => *waiting = true,
+            Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } => {
+                (*waiting, self.probe_delay) = (true, bytes / PROBE_BYTES_PER_HEARTBEAT);
+            }
             Feeding::Replicate if entries > 0 => {
                 self.next = last.next();
                 self.inflight.add(last, bytes);
@@ -224,6 +238,7 @@ impl Progress {
     fn stop(&mut self) {
         self.inflight = Inflight::default();
         self.reading = None;
+        self.probe_delay = 0;
     }
 }
 
@@ -259,6 +274,22 @@ impl Inflight {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_probe_is_repeated_later_unless_it_is_known_to_be_lost() {
+        for (is_lost, expected) in [(false, 17), (true, 1)] {
+            let mut peer = Progress::new(Index(2), true);
+            peer.sent(1, 1 << 20, Index(1));
+            if is_lost {
+                peer.lost_message();
+            }
+            let heartbeats = (1..100).find(|_| {
+                peer.answered_heartbeat(Index(2), None);
+                peer.feeding == Feeding::Probe { waiting: false }
+            });
+            assert_eq!(heartbeats, Some(expected));
+        }
+    }
 
     #[test]
     fn rounds_of_reads_cause_one_empty_message_and_other_heartbeats_one_each() {
