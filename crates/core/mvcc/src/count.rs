@@ -169,6 +169,9 @@ impl Reader<'_> {
     /// Counts the living keys within bounds inside a block by scanning them. Values are read only
     /// if the block contains deleted keys, which is rare.
     fn walked_block(&self, block: &Block<'_>, bounds: Bounds<'_>) -> Result<u64, Fault> {
+        if block.living == 0 {
+            return Ok(0);
+        }
         if !block.all_live {
             return self.walked_at(bounds, self.newest());
         }

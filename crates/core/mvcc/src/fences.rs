@@ -4,9 +4,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-use backend::{Direction, Fault, Projection, Step, View};
+use backend::{Bounds, Direction, Fault, Projection, Step, View};
 use bytes::Bytes;
 
+use crate::interval::Interval;
 use crate::overlay::Overlay;
 use crate::tables::scan;
 use crate::tables::{FENCES, HEADS, Head, damaged};
@@ -144,6 +145,33 @@ impl Fences {
         sum(a, i, self.chunks[a].fences.len()) + whole + begun
     }
 
+    /// The parts of an interval outside the blocks without living keys, in ascending order; `None`
+    /// if it has no such block.
+    pub(crate) fn occupied<'a>(&'a self, keys: &'a Interval) -> Option<Vec<Bounds<'a>>> {
+        let ((start, end), first) = (keys.bounds(), self.find(keys.start()));
+        let chunks = self.chunks[first.0 + 1..].iter();
+        let chunks = chunks.take_while(|chunk| keys.contains(&chunk.fences[0].start));
+        let (own, following) = self.chunks[first.0].fences[first.1..].split_first()?;
+        let (mut parts, mut open) = (Vec::new(), (own.living > 0).then_some(start));
+        for fence in following.iter().chain(chunks.flat_map(|chunk| &chunk.fences)) {
+            if open.is_some() == (fence.living > 0) {
+                continue;
+            }
+            if !keys.contains(&fence.start) {
+                break;
+            }
+            match open.take() {
+                Some(from) => parts.push((from, Bound::Excluded(&fence.start[..]))),
+                None => open = Some(Bound::Included(&fence.start[..])),
+            }
+        }
+        if own.living > 0 && parts.is_empty() {
+            return None;
+        }
+        parts.extend(open.map(|from| (from, end)));
+        Some(parts)
+    }
+
     fn chunk_mut(&mut self, at: usize) -> &mut Chunk {
         Arc::make_mut(&mut Arc::make_mut(&mut self.chunks)[at])
     }
@@ -186,6 +214,10 @@ impl Fences {
         }
         // Only a burial makes a block smaller, because a deleted key keeps its head until then.
         if count < BLOCK_HEADS_MIN && head_change == HeadChange::Buried {
+            // An empty block has no burial of its own that would merge it later.
+            if self.chunks[at.0].fences.get(at.1 + 1).is_some_and(|next| next.heads() == 0) {
+                self.merge((at.0, at.1 + 1));
+            }
             self.merge(at);
         }
         Ok(())
@@ -300,8 +332,10 @@ impl Fences {
             self.drop_empty_chunk(at.0);
             return;
         }
-        let heads = chunk.fences[at.1 - 1].heads() + chunk.fences[at.1].heads();
-        if heads > BLOCK_HEADS_MAX / 2 {
+        let (left, right) = (&chunk.fences[at.1 - 1], &chunk.fences[at.1]);
+        // Scans skip blocks without living keys, where the engine may still have many tombstones.
+        let are_alike = (left.living == 0) == (right.living == 0);
+        if !are_alike || left.heads() + right.heads() > BLOCK_HEADS_MAX / 2 {
             return;
         }
         let chunk = self.chunk_mut(at.0);
@@ -311,10 +345,12 @@ impl Fences {
     }
 
     /// Removes a chunk that consists of one empty block. The previous block takes over its range of
-    /// keys.
+    /// keys, if it has no living keys either.
     fn drop_empty_chunk(&mut self, chunk: usize) {
         let fences = &self.chunks[chunk].fences;
-        if chunk > 0 && fences.len() == 1 && fences[0].heads() == 0 {
+        let previous = self.chunks[..chunk].last().and_then(|it| it.fences.last());
+        if previous.is_some_and(|it| it.living == 0) && fences.len() == 1 && fences[0].heads() == 0
+        {
             Arc::make_mut(&mut self.chunks).remove(chunk);
         }
     }

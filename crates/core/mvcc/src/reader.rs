@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::{Bound, ControlFlow};
 
-use backend::{Direction, Fault, Projection, Step, View};
+use backend::{Bounds, Direction, Fault, Projection, Step, View};
 use bytes::Bytes;
 use units::{LeaseId, Revision};
 
@@ -177,13 +177,40 @@ impl<'a> Reader<'a> {
         walk: Walk,
         visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
+        let occupied = (at >= self.newest).then(|| self.store.fences.occupied(keys)).flatten();
+        let Some(mut parts) = occupied else {
+            return self.scan_part(keys.bounds(), at, walk, visit);
+        };
+        if walk.order == Direction::Descending {
+            parts.reverse();
+        }
+        let mut flow = ControlFlow::Continue(());
+        for bounds in parts {
+            self.scan_part(bounds, at, walk, &mut |record| {
+                flow = visit(record);
+                flow
+            })?;
+            if flow.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn scan_part(
+        &self,
+        bounds: Bounds<'_>,
+        at: Revision,
+        walk: Walk,
+        visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
+    ) -> Result<(), Fault> {
         if walk.projection == Projection::Keys {
-            return self.scan_keys(keys, at, walk.order, visit);
+            return self.scan_keys(bounds, at, walk.order, visit);
         }
         let mut stretch = Stretch::new(*self, walk.ahead);
         let mut flow = ControlFlow::Continue(());
         let how = (walk.order, Projection::Records);
-        scan(self.view, HEADS, keys.bounds(), how, &mut |key, value| {
+        scan(self.view, HEADS, bounds, how, &mut |key, value| {
             let (head, whole) = read_head(value)?;
             if head.at.main > at {
                 if let Some((place, false)) = self.superseded(key, at)? {
@@ -215,13 +242,13 @@ impl<'a> Reader<'a> {
     /// Like [`scan`](Self::scan), but the records may lack their value.
     fn scan_keys(
         &self,
-        keys: &Interval,
+        bounds: Bounds<'_>,
         at: Revision,
         order: Direction,
         visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         let mut short = Vec::new();
-        scan(self.view, HEADS, keys.bounds(), (order, Projection::Records), &mut |key, value| {
+        scan(self.view, HEADS, bounds, (order, Projection::Records), &mut |key, value| {
             let (head, whole) = read_head(value)?;
             let flow = if head.at.main > at {
                 self.past(key, at)?.map(|record| visit(ScannedRecord::from(record)))

@@ -452,3 +452,22 @@ fn a_long_key_marks_the_store_for_good() {
         assert_eq!(stored.expect("the revision is stored").len() != 8, is_marked);
     }
 }
+
+#[test]
+fn a_scan_skips_a_deleted_range_before_and_after_its_compaction() {
+    let mut world = World::new();
+    world.run(&[put("a", ""), put("c", "")]);
+    world.run(&Vec::from_iter((0..300).map(|number| put(&format!("b{number:03}"), ""))));
+    world.run(&[Op::Delete("b".into(), "c".into())]);
+    let revision = world.run(&[put("d", "")]);
+    let check = |world: &World| {
+        let deleted = interval("b020", "b280");
+        assert_eq!(world.snapshot.store().fences.occupied(&deleted), Some(Vec::new()));
+        let listed =
+            |order: Direction| keys(&world.scan(&Interval::all(), revision, order)).concat();
+        assert_eq!([Direction::Ascending, Direction::Descending].map(listed), ["acd", "dca"]);
+    };
+    check(&world);
+    world.compact(revision);
+    check(&world);
+}
