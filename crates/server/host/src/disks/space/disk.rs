@@ -1,7 +1,7 @@
 //! The free space of a disk, and the file that reserves some of it.
 
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -13,9 +13,8 @@ const MODE: u32 = 0o600;
 /// The name of the reserve.
 const RESERVE: &str = "reserve";
 
-/// The byte that fills the reserve if the file system cannot allocate space without a write. It is
-/// not zero, because a file system may store zeros without taking space.
-const FILLING: u8 = 0x5a;
+/// A reserve is written in blocks of this size if the file system cannot allocate space otherwise.
+const FILL_BYTES: usize = 1 << 20;
 
 /// The free space of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,10 +67,10 @@ fn room(path: &Path) -> io::Result<DiskSpace> {
 }
 
 impl Disk {
-    /// The size of the reserve; 0 if there is none. A reserve below this size is removed.
+    /// The size of the reserve; 0 if there is none. A sparse or smaller one is removed.
     pub(super) fn reserve_bytes(&self, bytes_min: u64) -> u64 {
         let Ok(found) = fs::metadata(&self.reserve) else { return 0 };
-        if found.len() < bytes_min {
+        if found.len() < bytes_min || is_sparse(&found) {
             self.remove_reserve();
             return 0;
         }
@@ -109,13 +108,31 @@ impl Disk {
                 // Not every file system can allocate space, and a signal may interrupt each
                 // attempt. The file is written instead.
                 Err(Errno::INTR | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
+                // ZFS only checks that the space exists.
+                Ok(()) if is_sparse(&file.metadata()?) => {}
                 allocated => return Ok(allocated?),
             }
         }
-        io::copy(&mut io::repeat(FILLING).take(bytes), &mut file)?;
-        // Some file systems report a full disk only when they write the data back.
-        file.sync_data()
+        fill(&mut file, bytes)
     }
+}
+
+/// Writes random bytes, which no file system can compress or deduplicate.
+fn fill(file: &mut File, bytes: u64) -> io::Result<()> {
+    let (mut random, mut block) =
+        (fastrand::Rng::with_seed(hosting::entropy()), vec![0; FILL_BYTES]);
+    for written in (0..bytes).step_by(FILL_BYTES) {
+        block.truncate(usize::try_from(bytes - written).unwrap_or(FILL_BYTES));
+        random.fill(&mut block);
+        file.write_all(&block)?;
+    }
+    // Some file systems report a full disk only when they write the data back.
+    file.sync_data()
+}
+
+/// Whether less than half of the file takes space. `st_blocks` counts 512 bytes.
+fn is_sparse(file: &fs::Metadata) -> bool {
+    file.blocks() * 512 < file.len() / 2
 }
 
 #[cfg(test)]

@@ -56,3 +56,17 @@ fn directories_on_the_same_disk_share_a_reserve() {
     let room = (disks[0].look)().expect("the disk can be looked at");
     assert!(room.free <= room.total && room.total > 0, "{room:?}");
 }
+
+#[test]
+fn a_sparse_reserve_does_not_count_and_a_filled_one_has_no_repeated_block() -> io::Result<()> {
+    let (directory, bytes) = (tempfile::tempdir()?, 2 * FILL_BYTES as u64 + 512);
+    let disk = of_directories(&[directory.path().to_owned()]).remove(0);
+    File::create(&disk.reserve)?.set_len(bytes)?;
+    assert_eq!(disk.reserve_bytes(1), 0);
+    fill(&mut File::create_new(&disk.reserve)?, bytes)?;
+    assert_eq!(disk.reserve_bytes(1), bytes);
+    let content = fs::read(&disk.reserve)?;
+    let blocks = std::collections::BTreeSet::from_iter(content.chunks(512));
+    assert_eq!(blocks.len(), content.len() / 512);
+    Ok(())
+}
