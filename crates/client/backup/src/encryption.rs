@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use tokio::task::coop::consume_budget;
 
+use crate::drain::DrainingReader;
 use crate::error::Error;
 use crate::pending::PendingFile;
 
@@ -56,13 +57,14 @@ impl Recipients {
         Ok(this)
     }
 
-    /// Copies a file, and encrypts it if there are recipients.
-    pub(crate) async fn copy(&self, from: &Path, to: &PendingFile) -> Result<(), Error> {
+    /// Moves a file's content, and encrypts it if there are recipients.
+    pub(crate) async fn drain(&self, from: &Path, to: &PendingFile) -> Result<(), Error> {
         let copied = async {
+            let from = DrainingReader::open(from)?;
             if self.keys.is_empty() {
-                return copy(File::open(from)?, to.buffered()).await?.flush();
+                return copy(from, to.buffered()).await?.flush();
             }
-            copy(File::open(from)?, self.writer(to.buffered())?).await?.finish()?.flush()
+            copy(from, self.writer(to.buffered())?).await?.finish()?.flush()
         };
         copied.await.map_err(|error| Error::io(&error, error.to_string()))
     }

@@ -38,6 +38,7 @@ mod bucket;
 mod catalog;
 mod commit;
 mod database;
+mod drain;
 mod encryption;
 mod error;
 #[cfg(feature = "fuzzing")]
@@ -55,6 +56,7 @@ mod verify;
 
 pub use bucket::BucketOptions;
 pub use catalog::{RestorePoint, list, newest, newest_complete, newest_readable, select, times};
+pub use drain::can_drain;
 pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};

@@ -313,7 +313,7 @@ async fn seal(
     (draft, staged): (Option<PendingFile>, &PendingFile),
 ) -> Result<(), Error> {
     let Some(draft) = draft else { return Ok(()) };
-    store.recipients.copy(draft.path(), staged).await?;
+    store.recipients.drain(draft.path(), staged).await?;
     if store.encrypts() {
         (backup.bytes, backup.sha256) = database::whole_digest(staged.path()).await?;
         let authorities = store.recipients.seal(&source.facts.authorities)?;

@@ -305,11 +305,11 @@ impl Schedule {
         // The second copy is the ciphertext for a bucket, or the backup itself.
         let is_elsewhere =
             device(self.config.target.as_ref()).is_some_and(|it| Some(it) != device(scratch));
-        // A snapshot is not compressed, and its pages are not full.
-        let copy = pilot.handle.peek(|state| state.size()) * 2;
+        // A snapshot is not compressed, and up to a tenth of its pages is padding.
+        let copy = pilot.handle.peek(|state| state.size()) / 5 * 6;
+        let copies = if is_elsewhere || backup::can_drain(scratch) { 1 } else { 2 };
         let demand = SpaceDemand::of_data(pilot.handle.engine_stats().disk_bytes);
-        let needed =
-            SpaceLimits::new(total, demand).ample + copy * if is_elsewhere { 1 } else { 2 };
+        let needed = SpaceLimits::new(total, demand).ample + copy * copies;
         let why = || {
             let place = scratch.display();
             format!(

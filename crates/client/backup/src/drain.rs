@@ -1,0 +1,71 @@
+//! Frees a temporary file while it is copied, so that a backup needs the space of only one copy.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// Space is freed in steps of this size, because each step changes the file system's journal.
+const STEP_BYTES: u64 = 4 << 20;
+
+/// Whether the file system of this directory lets a backup free its temporary file early.
+pub fn can_drain(directory: &Path) -> bool {
+    tempfile::tempfile_in(directory).is_ok_and(|file| punch_hole(&file, 0).is_ok())
+}
+
+/// Reads a file once, and destroys what it has read.
+pub(crate) struct DrainingReader {
+    file: File,
+    read: u64,
+    freed: u64,
+}
+
+impl DrainingReader {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        Ok(Self { file: File::options().read(true).write(true).open(path)?, read: 0, freed: 0 })
+    }
+}
+
+impl Read for DrainingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read(buffer)?;
+        self.read += count as u64;
+        while self.read - self.freed >= STEP_BYTES {
+            // After a failure, the space is freed with the file.
+            drop(punch_hole(&self.file, self.freed));
+            self.freed += STEP_BYTES;
+        }
+        Ok(count)
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn punch_hole(file: &File, offset: u64) -> io::Result<()> {
+    use rustix::fs::{FallocateFlags, fallocate};
+
+    Ok(fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, STEP_BYTES)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn punch_hole(_: &File, _: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_read_intact_and_freed_where_the_file_system_allows_it() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let (path, content) = (directory.path().join("draft"), vec![7; (8 << 20) + 5]);
+        fs::write(&path, &content)?;
+        let mut copy = Vec::new();
+        io::copy(&mut DrainingReader::open(&path)?, &mut copy)?;
+        assert!(copy == content);
+        let is_freed = fs::read(&path)?[..8 << 20] == vec![0; 8 << 20];
+        assert_eq!(is_freed, can_drain(directory.path()));
+        Ok(())
+    }
+}
