@@ -130,6 +130,12 @@ pub trait Sink: Send + Sync {
     /// Reports whether a snapshot that this member sent arrived whole.
     fn snapshot_sent(&self, to: NodeId, arrived: bool);
 
+    /// Whether the transfer of a snapshot with this header may wait for a new connection after its
+    /// own has broken. A transport that can resume asks on both sides, repeatedly while it waits.
+    fn resumes_snapshot(&self, _header: &[u8]) -> bool {
+        false
+    }
+
     /// Reports that frames to the peer were dropped or lost.
     fn unreachable(&self, peer: NodeId);
 

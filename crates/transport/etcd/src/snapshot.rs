@@ -9,7 +9,7 @@ use axum::http::{Request, header};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use links::{OutgoingSnapshot, Piece, SILENCE_MAX};
+use links::{OutgoingSnapshot, Piece, SILENCE_MAX, TransferError};
 use prost::Message as _;
 use proto::raftpb::MessageType;
 use tls::innermost;
@@ -37,7 +37,7 @@ const UNREAD: &str = "the snapshot could not be read to its end";
 pub(crate) async fn transmit(
     line: Arc<PeerLink>,
     departing: OutgoingSnapshot,
-) -> Result<u64, String> {
+) -> Result<u64, TransferError> {
     departing.carry(&line.local, |pieces| carry(&line, pieces)).await
 }
 

@@ -7,6 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
@@ -52,9 +53,14 @@ pub(crate) fn forget_if_lost(line: &PeerLink, channel: &Arc<Channel>, status: &S
 /// Opens a connection to the peer at the current URL, through a tunnel if gRPC does not pass. Call
 /// this only within [`PeerLink::attempt`](links::PeerLink::attempt).
 pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, String> {
+    dial_with(line, TEST_TIMEOUT).await
+}
+
+/// Like [`dial`], with another timeout for pings.
+pub(crate) async fn dial_with(line: &PeerLink, ping_timeout: Duration) -> Result<Channel, String> {
     let url = line.url().ok_or("the peer has no URL")?;
     let in_vain = |why: String| format!("cannot connect to {url}: {why}");
-    let direct = match directly(line, url).await {
+    let direct = match directly(line, url, ping_timeout).await {
         Ok(channel) => return Ok(channel),
         Err(Failure::NoConnection(why)) => return Err(in_vain(why)),
         Err(Failure::NoGrpc(why)) => why,
@@ -68,12 +74,12 @@ pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, String> {
         })
     })?;
     // The peer may only have been starting. A tunnel costs more, and would stay.
-    if let Ok(channel) = directly(line, url).await {
+    if let Ok(channel) = directly(line, url, ping_timeout).await {
         return Ok(channel);
     }
     let id = line.peer.id;
     info!("remote-peer-id" = %id, "why" = direct, "gRPC does not reach the peer; using HTTP/1.1");
-    over(url, tunnel).await.map_err(in_vain)
+    over(url, tunnel, ping_timeout).await.map_err(in_vain)
 }
 
 /// Why a peer is not reached by gRPC.
@@ -83,7 +89,7 @@ enum Failure {
     NoGrpc(String),
 }
 
-async fn directly(line: &PeerLink, url: &str) -> Result<Channel, Failure> {
+async fn directly(line: &PeerLink, url: &str, ping_timeout: Duration) -> Result<Channel, Failure> {
     let Target { uri, socket } =
         Target::parse(url, false).map_err(|why| Failure::NoConnection(why.to_owned()))?;
     let uri = uri.parse::<Uri>().map_err(|why| Failure::NoConnection(why.to_string()))?;
@@ -99,7 +105,7 @@ async fn directly(line: &PeerLink, url: &str) -> Result<Channel, Failure> {
         })?;
     let (open, closed) = oneshot::channel();
     let socket = Box::new(Pin::new(Watched { socket: socket.into_inner(), _open: open }));
-    let channel = over(url, socket).await.map_err(Failure::NoGrpc)?;
+    let channel = over(url, socket, ping_timeout).await.map_err(Failure::NoGrpc)?;
     let why = match time::timeout(line.local.options.connect_timeout, echo(channel.clone())).await {
         Ok(Ok(())) => return Ok(channel),
         // Releases up to 0.1.2 have neither this method nor tunnels.
@@ -145,12 +151,16 @@ async fn echo(channel: Channel) -> Result<(), Status> {
 }
 
 /// Begins HTTP/2 on a connection.
-async fn over(url: &str, socket: Box<dyn Stream>) -> Result<Channel, String> {
+async fn over(
+    url: &str,
+    socket: Box<dyn Stream>,
+    ping_timeout: Duration,
+) -> Result<Channel, String> {
     let uri = Target::parse(url, false)?.uri;
     let endpoint = Endpoint::from_shared(uri)
         .map_err(|error| error.to_string())?
         .http2_keep_alive_interval(TEST_INTERVAL)
-        .keep_alive_timeout(TEST_TIMEOUT)
+        .keep_alive_timeout(ping_timeout)
         // Between two requests, the connection for requests has no open stream. Without pings, only
         // the next request would notice that the peer has vanished.
         .keep_alive_while_idle(true)

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt, stream};
 use links::{IncomingSnapshots, Meter, NoAnswer, OpenStream, Refusal};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -82,9 +82,8 @@ impl Peer for Service {
         request: Request<Streaming<Piece>>,
     ) -> Result<Response<Verdict>, Status> {
         let from = admit(&self.peers, request.metadata())?;
-        let mut pieces = request.into_inner();
-        let next = async move || snapshot::next(&mut pieces).await;
-        let verdict = match self.arrivals.receive(from, next).await {
+        let pieces = request.into_inner().map(snapshot::decode).boxed();
+        let verdict = match self.arrivals.receive(from, pieces).await {
             Ok(()) => Verdict { taken: true, reason: String::new() },
             Err(error) => Verdict { taken: false, reason: error.0 },
         };

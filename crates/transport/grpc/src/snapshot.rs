@@ -2,28 +2,33 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use links::{OutgoingSnapshot, Piece, SILENCE_MAX};
+use links::{OutgoingSnapshot, Piece, SILENCE_MAX, TransferError};
 use tokio::sync::mpsc::Receiver;
 use tokio::time;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Status, Streaming};
 use transport::UnreadableSnapshot;
 
-use crate::dial::dial;
+use crate::dial::dial_with;
 use crate::link::{self, PeerLink};
 use crate::wire::generated;
 use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{End, Verdict, piece};
+
+/// A ping waits behind all content in the socket and in the queues of a slow link.
+const PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends a snapshot on a connection of its own and waits for the peer's verdict. Returns the length
 /// of the content.
 pub(crate) async fn transmit(
     line: Arc<PeerLink>,
     departing: OutgoingSnapshot,
-) -> Result<u64, String> {
-    let client = PeerClient::new(line.attempt(dial(&line)).await?);
+) -> Result<u64, TransferError> {
+    let channel = line.attempt(dial_with(&line, PING_TIMEOUT)).await;
+    let client = PeerClient::new(channel.map_err(TransferError::Unreachable)?);
     departing.carry(&line.local, |pieces| carry(&line, client, pieces)).await
 }
 
@@ -68,20 +73,14 @@ fn message(piece: Piece) -> generated::Piece {
     generated::Piece { piece: Some(piece) }
 }
 
-/// The next piece that a peer sends.
-pub(crate) async fn next(
-    pieces: &mut Streaming<generated::Piece>,
-) -> Result<Option<Piece>, UnreadableSnapshot> {
-    let message = pieces.message().await;
-    let Some(message) = message.map_err(|status| UnreadableSnapshot(described(status)))? else {
-        return Ok(None);
-    };
-    match message.piece {
-        Some(piece::Piece::Header(header)) => Ok(Some(Piece::Header(header))),
-        Some(piece::Piece::Content(content)) => Ok(Some(Piece::Content(content))),
-        Some(piece::Piece::End(End { bytes, checksum })) => {
-            Ok(Some(Piece::End { bytes, checksum }))
-        }
+/// The piece in a message of a peer.
+pub(crate) fn decode(
+    message: Result<generated::Piece, Status>,
+) -> Result<Piece, UnreadableSnapshot> {
+    match message.map_err(|status| UnreadableSnapshot(described(status)))?.piece {
+        Some(piece::Piece::Header(header)) => Ok(Piece::Header(header)),
+        Some(piece::Piece::Content(content)) => Ok(Piece::Content(content)),
+        Some(piece::Piece::End(End { bytes, checksum })) => Ok(Piece::End { bytes, checksum }),
         None => Err(UnreadableSnapshot("the snapshot has a piece of unknown kind".to_owned())),
     }
 }

@@ -62,5 +62,5 @@ pub use self::question::{NoAnswer, answer};
 pub use self::queue::{BATCH_BYTES_MAX, LANE_BYTES_MAX, Outgoing, Queue};
 pub use self::remote::{InboundLink, PeerLink, Remote};
 pub use self::snapshot::{
-    IncomingSnapshots, OutgoingSnapshot, PIECE_BYTES_MAX, Piece, SILENCE_MAX,
+    IncomingSnapshots, OutgoingSnapshot, PIECE_BYTES_MAX, Piece, SILENCE_MAX, TransferError,
 };

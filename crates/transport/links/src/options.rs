@@ -13,8 +13,7 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long connecting may take by default: a second and etcd's default election timeout.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How fast a snapshot is sent by default: half the rate of a gigabit link, so that entries and
-/// heartbeats are not delayed.
+/// A rate for snapshots that no scheduler paces: half of a gigabit link.
 pub const SNAPSHOT_BYTES_PER_SECOND: NonZeroU64 = NonZeroU64::new(64 << 20).expect("not zero");
 
 /// This member's identity, its limits and its timeouts.

@@ -145,16 +145,16 @@ impl<D: Dialer> Peers<D> {
         }
     }
 
-    /// See [`transport::Transport::send_snapshot`]. `transmit` sends the snapshot and returns the
+    /// See [`transport::Transport::send_snapshot`]. `transmit` makes one attempt, and returns the
     /// length of its content.
     pub fn send_snapshot<F>(
         &self,
         to: NodeId,
         header: Bytes,
         source: Box<dyn Source>,
-        transmit: impl FnOnce(Arc<PeerLink<D>>, OutgoingSnapshot) -> F + Send + 'static,
+        transmit: impl Fn(Arc<PeerLink<D>>, OutgoingSnapshot) -> F + Send + 'static,
     ) where
-        F: Future<Output = Result<u64, String>> + Send,
+        F: Future<Output = Result<u64, snapshot::TransferError>> + Send,
     {
         match self.get(to) {
             Some(remote) => {

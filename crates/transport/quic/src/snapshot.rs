@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use links::{IncomingSnapshots, OutgoingSnapshot, Piece, SILENCE_MAX};
+use futures_util::stream;
+use links::{IncomingSnapshots, OutgoingSnapshot, Piece, SILENCE_MAX, TransferError};
 use quinn::{RecvStream, SendStream};
 use tokio::sync::mpsc::Receiver;
 use tokio::time;
@@ -22,9 +23,12 @@ const TAKEN: u8 = 1;
 pub(crate) async fn transmit(
     line: Arc<PeerLink>,
     departing: OutgoingSnapshot,
-) -> Result<u64, String> {
-    let connection = link::connection(&line).await.ok_or("the peer is not connected")?;
-    let opened = connection.open_bi().await.map_err(|error| error.to_string())?;
+) -> Result<u64, TransferError> {
+    let Some(connection) = link::connection(&line).await else {
+        return Err(TransferError::Unreachable("the peer is not connected".to_owned()));
+    };
+    let opened = connection.open_bi().await;
+    let opened = opened.map_err(|error| TransferError::Unreachable(error.to_string()))?;
     departing.carry(&line.local, |pieces| carry(opened, pieces)).await
 }
 
@@ -69,13 +73,14 @@ pub(crate) async fn receive(
     arrivals: &IncomingSnapshots<Dialer>,
     from: NodeId,
     header_bytes_max: usize,
-    (mut send, mut recv): (SendStream, RecvStream),
+    (mut send, recv): (SendStream, RecvStream),
 ) -> Result<(), Broken> {
-    let next = async move || {
+    let pieces = stream::try_unfold(recv, move |mut recv| async move {
         let piece = wire::read_piece(&mut recv, header_bytes_max).await;
-        piece.map_err(|broken| UnreadableSnapshot(broken.to_string()))
-    };
-    let verdict = match arrivals.receive(from, next).await {
+        let piece = piece.map_err(|broken| UnreadableSnapshot(broken.to_string()))?;
+        Ok(piece.map(|piece| (piece, recv)))
+    });
+    let verdict = match arrivals.receive(from, Box::pin(pieces)).await {
         Ok(()) => verdict(TAKEN, ""),
         Err(error) => verdict(REFUSED, &error.0),
     };

@@ -98,6 +98,10 @@ impl Sink for Filter {
         self.sink.snapshot(from, header, source)
     }
 
+    fn resumes_snapshot(&self, header: &[u8]) -> bool {
+        self.sink.resumes_snapshot(header)
+    }
+
     fn snapshot_sent(&self, to: NodeId, arrived: bool) {
         self.sink.snapshot_sent(to, arrived);
     }
