@@ -15,7 +15,7 @@ const RECORDED: &[(&str, usize)] = &[
     ("benches/load", 6),
     ("bins/etcdctl", 11),
     ("crates/backend/fjall", 2),
-    ("crates/backend/lsm", 6),
+    ("crates/backend/lsm", 3),
     ("crates/backend/redb", 2),
     ("crates/backend/rocksdb", 2),
     ("crates/backend/sled", 2),

@@ -1,5 +1,6 @@
 //! The traits of an engine, of its views, and of a source of records.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -7,7 +8,7 @@ use core::ops::Bound;
 use bytes::Bytes;
 use scheduler::Pacer;
 
-use crate::{Batch, Fault, Table};
+use crate::{Batch, Fault, ImageReader, ImageWriter, Table};
 
 /// The longest key that every engine accepts. Key lengths fit into 16 bits, and an engine may add a
 /// prefix that identifies the table. A longer key in a batch is a bug.
@@ -56,6 +57,21 @@ pub trait Backend: Send + Sync {
     /// A fault of the engine or of the source. The engine keeps the old content if the source
     /// failed, or if the fault is [`Fault::Full`].
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault>;
+
+    /// Names the format of this engine's [images](ImageReader). An engine with a format implements
+    /// [`write_image`](Self::write_image) and [`View::read_image`].
+    fn image_format(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Begins to store an image that may contain these tables. All other calls continue meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the disk, or of an engine without images.
+    fn write_image(&self, _tables: &'static [Table]) -> Result<Box<dyn ImageWriter>, Fault> {
+        Err(Fault::Io { doing: "storing an image".into(), error: "the engine has none".into() })
+    }
 
     /// Returns the space of deleted and superseded records to the file system. The call blocks
     /// until that is done, which can take as long as reading and writing all records. Writes, views
@@ -151,6 +167,11 @@ pub trait View: Send + Sync {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
         self.scan(table, bounds, direction, projection, visit)
+    }
+
+    /// Returns the view's image, if the engine has a [format](Backend::image_format) for that.
+    fn read_image(&self) -> Option<Box<dyn ImageReader>> {
+        None
     }
 }
 

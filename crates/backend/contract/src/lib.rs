@@ -38,6 +38,7 @@ mod batch;
 mod contract;
 mod fault;
 pub mod flat;
+mod image;
 #[cfg(any(test, feature = "memory"))]
 mod memory;
 #[cfg(any(test, feature = "suite"))]
@@ -50,5 +51,6 @@ pub use contract::{
     Backend, Bounds, Direction, KEY_BYTES_MAX, Projection, Records, Stats, Step, View,
 };
 pub use fault::Fault;
+pub use image::{ImageReader, ImageWriter};
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{MemBackend, MemDisk};

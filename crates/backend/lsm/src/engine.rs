@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use backend::{Backend, Batch, Fault, Records, Stats, View};
+use backend::{Backend, Batch, Fault, ImageWriter, Records, Stats, Table, View};
+use bytes::Bytes;
 use home::{Home, HomeKind, lower_priority};
 use lsm_tree::Cache;
 use parking_lot::{Condvar, Mutex};
@@ -13,6 +14,8 @@ use scheduler::{Pacer, Priority};
 
 use crate::fault;
 use crate::file::Folder;
+use crate::image;
+use crate::incoming::IncomingImage;
 use crate::merging::{MergeSpace, Merging, Stop};
 use crate::pace::Throttle;
 use crate::plan::WasteLimit;
@@ -257,20 +260,25 @@ impl Backend for LsmBackend {
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         self.shared.check()?;
         let mut home = self.shared.home.lock();
-        let folder = Folder::new(home.make_next()?, self.shared.cache.clone());
+        let (number, directory) = home.make_candidate()?;
+        let folder = Folder::new(directory, self.shared.cache.clone());
         let next = Tree::create(folder, self.shared.merging.clone())?;
         // From here on, the tree's directory is removed if this function fails.
         next.retire();
         next.fill(records)?;
-        // The directory must be kept before the marker can name it. If a crash prevents that, the
-        // next opening removes the directory.
-        next.keep();
-        home.advance().map_err(|fault| self.shared.break_with(fault.into()))?;
-        let former = std::mem::replace(&mut *self.shared.tree.lock(), Arc::new(next));
-        former.retire();
-        drop(home);
-        self.shared.wake_compactor();
-        Ok(())
+        self.shared.switch_to(&mut home, number, Arc::new(next))
+    }
+
+    fn image_format(&self) -> Option<&'static str> {
+        Some(image::FORMAT)
+    }
+
+    fn write_image(&self, tables: &'static [Table]) -> Result<Box<dyn ImageWriter>, Fault> {
+        let shared = Arc::clone(&self.shared);
+        let (number, directory) = shared.home.lock().make_candidate()?;
+        let folder = Folder::new(directory, shared.cache.clone());
+        let image = IncomingImage::new(folder, shared.merging.clone(), tables)?;
+        Ok(Box::new(StagedImage { image, number, shared }))
     }
 
     fn defragment(&self) -> Result<(), Fault> {
@@ -308,7 +316,42 @@ impl Backend for LsmBackend {
     }
 }
 
+/// An image in the directory with this number.
+struct StagedImage {
+    image: IncomingImage,
+    number: u64,
+    shared: Arc<Shared>,
+}
+
+impl ImageWriter for StagedImage {
+    fn write(&mut self, chunk: Bytes) -> Result<(), Fault> {
+        self.image.write(chunk)
+    }
+
+    fn finish(&mut self) -> Result<(), Fault> {
+        self.image.finish().map(drop)
+    }
+
+    fn install(mut self: Box<Self>) -> Result<(), Fault> {
+        self.shared.check()?;
+        let tree = self.image.finish()?;
+        self.shared.switch_to(&mut self.shared.home.lock(), self.number, tree)
+    }
+}
+
 impl Shared {
+    /// Makes a durable tree the current one.
+    fn switch_to(&self, home: &mut Home, number: u64, next: Arc<Tree>) -> Result<(), Fault> {
+        // The directory must be kept before the marker can name it. If a crash prevents that, the
+        // next opening removes the directory.
+        next.keep();
+        home.advance_to(number).map_err(|fault| self.break_with(fault.into()))?;
+        let former = std::mem::replace(&mut *self.tree.lock(), next);
+        former.retire();
+        self.wake_compactor();
+        Ok(())
+    }
+
     fn tree(&self) -> Arc<Tree> {
         self.tree.lock().clone()
     }

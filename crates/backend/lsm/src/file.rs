@@ -63,7 +63,12 @@ impl Folder {
 
     /// A name for a new file.
     pub(crate) fn name(self: &Arc<Self>) -> Name {
-        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        self.name_with_id(self.next.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// A name for a new file with this ID. Later names have higher ones.
+    pub(crate) fn name_with_id(self: &Arc<Self>, id: TableId) -> Name {
+        self.next.fetch_max(id.saturating_add(1), Ordering::Relaxed);
         Name { id, is_listed: false.into(), is_retired: false.into(), folder: Arc::clone(self) }
     }
 

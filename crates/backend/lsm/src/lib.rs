@@ -18,7 +18,7 @@
 //! |---|---|
 //! | `engine` | marks the directory as this engine's, and names the tree with the current content |
 //! | `lock` | held by the engine that has the directory open |
-//! | `tree-N` | files, their list, `redo`; [`replace`](backend::Backend::replace) adds one |
+//! | `tree-N` | files, their list, `redo`; a replacement or an image (`image.rs`) adds one |
 //!
 //! An obsolete file is replaced with an empty one, and its name is removed later (`vacated.rs`).
 //!
@@ -94,6 +94,8 @@ mod file;
 mod fill;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod image;
+mod incoming;
 mod index;
 mod manifest;
 mod memtable;

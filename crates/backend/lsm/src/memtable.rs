@@ -21,8 +21,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::bounds::Within;
 use crate::index::{Index, excerpt};
-use crate::value::copied;
-use crate::view::COPIED_BYTES_MAX;
+use crate::value::{COPIED_BYTES_MAX, copied};
 
 /// The number of possible table numbers.
 const TABLES: usize = 1 << u8::BITS;
@@ -198,9 +197,9 @@ impl Memtable {
         })
     }
 
-    /// The versions from this number on, in the order of their insertion. No insertion may run.
-    pub(crate) fn since(&self, first: usize) -> Vec<Record<'_>> {
-        (first..self.versions.count()).map(|at| self.record(&self.versions[at])).collect()
+    /// The versions from this number on, in the order of their insertion.
+    pub(crate) fn versions_from(&self, first: usize) -> impl Iterator<Item = Record<'_>> {
+        (first..).map_while(|at| Some(self.record(self.versions.get(at)?)))
     }
 
     /// The memory that the memtable takes, in bytes; 0 if it is empty.

@@ -149,7 +149,7 @@ impl<'a> Output<'a> {
 }
 
 /// Lets the disk write the file from this offset on, without waiting for it.
-fn begin_writeback(file: &fs::File, from: u64) {
+pub(crate) fn begin_writeback(file: &fs::File, from: u64) {
     #[cfg(target_os = "linux")]
     {
         // A file system may refuse this advice. The sync at the end reports failed writes.

@@ -98,10 +98,19 @@ impl Tree {
     pub(crate) fn create(folder: Arc<Folder>, merging: Merging) -> Result<Self, Fault> {
         let files = folder.files();
         fs::create_dir_all(&files).map_err(|error| fault::io("creating", &files, &error))?;
+        Self::of_runs(folder, Vec::new(), merging)
+    }
+
+    /// Creates a tree in a new directory that has these files, which must be durable.
+    pub(crate) fn of_runs(
+        folder: Arc<Folder>,
+        runs: Vec<Vec<File>>,
+        merging: Merging,
+    ) -> Result<Self, Fault> {
         let mut manifest = Manifest::new(folder.place.path());
-        manifest.write(&[])?;
+        manifest.write(&runs)?;
         redo::reserve_name(folder.place.path())?;
-        Ok(Self::with_files(folder, manifest, Vec::new(), merging))
+        Ok(Self::with_files(folder, manifest, runs, merging))
     }
 
     fn with_files(
@@ -158,7 +167,7 @@ impl Tree {
         Ok(())
     }
 
-    fn insert(&self, changes: Vec<Change>) {
+    pub(crate) fn insert(&self, changes: Vec<Change>) {
         let active = self.active.lock();
         assert!(self.state.lock().shows(&active), "the published state lacks the active memtable");
         let seqno = self.visible.load(Ordering::Acquire);
@@ -178,7 +187,7 @@ impl Tree {
             if memtable.size() > REDO_BYTES_MAX {
                 return Ok(false);
             }
-            memtable.since(redo.as_ref().map_or(0, |file| file.versions))
+            Vec::from_iter(memtable.versions_from(redo.as_ref().map_or(0, |file| file.versions)))
         };
         if !versions.is_empty() {
             // After a failure, the next call starts a new file.

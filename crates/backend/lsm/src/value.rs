@@ -4,6 +4,9 @@ use std::io::{self, Read};
 
 use lsm_tree::UserValue;
 
+/// Smaller values are copied out of their block, because copying is cheaper than sharing.
+pub(crate) const COPIED_BYTES_MAX: usize = 1024;
+
 /// For longer copies glibc can use `rep movsb`. On some processors of AMD that is many times slower
 /// if the target lies a few bytes further in its page than the source, as it often does here.
 const PIECE_BYTES_MAX: usize = 2 << 10;

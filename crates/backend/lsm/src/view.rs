@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
+use backend::{Bounds, Direction, Fault, ImageReader, Projection, Step, Table, View};
 use bytes::Bytes;
 use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{InternalValue, SeqNo, UserValue};
@@ -11,11 +11,10 @@ use parking_lot::RwLock;
 use crate::bounds::{FLAT, Within};
 use crate::fault;
 use crate::file::{File, Folder};
+use crate::image::OutgoingImage;
 use crate::memtable::Memtable;
 use crate::scan::Scan;
-
-/// Smaller values are copied out of their block, because copying is cheaper than sharing.
-pub(crate) const COPIED_BYTES_MAX: usize = 1024;
+use crate::value::COPIED_BYTES_MAX;
 
 /// The memtables and files of a tree at one moment. Files exist as long as a state contains them.
 pub(crate) struct State {
@@ -157,6 +156,11 @@ impl View for LsmView {
         self.with_scan(Within::of(table, bounds, direction), |scan| {
             scan.without_caching().run(projection, visit)
         })
+    }
+
+    fn read_image(&self) -> Option<Box<dyn ImageReader>> {
+        let state = self.state();
+        Some(Box::new(OutgoingImage::new(state.runs.concat(), state.memtables.clone(), self.seqno)))
     }
 }
 

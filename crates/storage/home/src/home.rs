@@ -38,6 +38,8 @@ pub struct Home {
     kind: HomeKind,
     path: PathBuf,
     content: u64,
+    /// The number of the last [candidate](Self::make_candidate).
+    candidate: u64,
     _lock: Lockable,
 }
 
@@ -73,7 +75,13 @@ impl Home {
             TryLockError::Error(error) => Fault::io("locking", &at, &error),
         })?;
         let content = kind.read_marker(path)?;
-        let this = Self { kind, path: path.into(), content: content.unwrap_or(0), _lock: lock };
+        let this = Self {
+            kind,
+            path: path.into(),
+            content: content.unwrap_or(0),
+            candidate: 0,
+            _lock: lock,
+        };
         if content.is_none() {
             // This comes first, so that a marker shows that the directory's name is durable.
             sync_ancestors(path).map_err(|error| Fault::io("syncing the path of", path, &error))?;
@@ -99,7 +107,22 @@ impl Home {
     ///
     /// [`Fault::Full`], [`Fault::Io`].
     pub fn make_next(&self) -> Result<ContentDir, Fault> {
-        let path = self.content_path(self.content + 1);
+        self.make(self.content + 1)
+    }
+
+    /// Like [`make_next`](Self::make_next), for an owner that may prepare several contents at once.
+    /// Also returns the number for [`advance_to`](Self::advance_to).
+    ///
+    /// # Errors
+    ///
+    /// [`Fault::Full`], [`Fault::Io`].
+    pub fn make_candidate(&mut self) -> Result<(u64, ContentDir), Fault> {
+        self.candidate = self.candidate.max(self.content) + 1;
+        Ok((self.candidate, self.make(self.candidate)?))
+    }
+
+    fn make(&self, number: u64) -> Result<ContentDir, Fault> {
+        let path = self.content_path(number);
         // An earlier attempt may have left its directory, because `ContentDir` ignores a failed
         // removal.
         if path.exists() {
@@ -116,11 +139,20 @@ impl Home {
     ///
     /// [`Fault::Full`], [`Fault::Io`]. It is then unknown which content is the current one.
     pub fn advance(&mut self) -> Result<(), Fault> {
+        self.advance_to(self.content + 1)
+    }
+
+    /// Like [`advance`](Self::advance), for a candidate.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`advance`](Self::advance).
+    pub fn advance_to(&mut self, number: u64) -> Result<(), Fault> {
         // The names must be durable before the marker refers to them.
-        sync_directory(&self.content_path(self.content + 1))?;
+        sync_directory(&self.content_path(number))?;
         sync_directory(&self.path)?;
-        self.write_marker(self.content + 1)?;
-        self.content += 1;
+        self.write_marker(number)?;
+        self.content = number;
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use backend::{Backend, Fault};
 use backend_lsm::{LsmBackend, Options};
 
 mod directories;
+mod images;
 mod redo;
 mod suite;
 

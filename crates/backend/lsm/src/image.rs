@@ -1,0 +1,103 @@
+//! Images: a view's files as they are, followed by the changes that are only in its memtables.
+//!
+//! ```text
+//!   file      0 · id u64 · XXH3 of the file u128 · base u64 · length u64
+//!   data      1 · the next bytes of that file
+//!   changes   2 · a record as in the redo file
+//! ```
+//!
+//! Each line is one chunk, and numbers are little-endian. Files and changes go from old to new. A
+//! file's checksum dates from its creation, so the receiver also detects damage on the sender's
+//! disk.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::{fs, vec};
+
+use backend::{Fault, ImageReader};
+use bytes::{BufMut, Bytes};
+use lsm_tree::SeqNo;
+
+use crate::file::File;
+use crate::memtable::Memtable;
+use crate::runs::Size;
+use crate::{fault, redo};
+
+/// Changes whenever the chunks or the format of the files change.
+pub(crate) const FORMAT: &str = "lsm/1";
+
+pub(crate) const FILE: u8 = 0;
+pub(crate) const DATA: u8 = 1;
+pub(crate) const CHANGES: u8 = 2;
+
+/// A chunk of this size stays in the processor's cache while it is checked and sent.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Reads the image of a view. It releases each file once that is read.
+pub(crate) struct OutgoingImage {
+    bytes: u64,
+    files: vec::IntoIter<File>,
+    open: Option<(File, io::Take<fs::File>)>,
+    /// The oldest one is last.
+    memtables: Vec<Arc<Memtable>>,
+    /// The number of the oldest memtable's next version.
+    next_version: usize,
+    /// The first sequence number that the view does not see. Its files have only lower ones.
+    seqno: SeqNo,
+}
+
+impl OutgoingImage {
+    pub(crate) fn new(files: Vec<File>, memtables: Vec<Arc<Memtable>>, seqno: SeqNo) -> Self {
+        let bytes = Size::of(&files).bytes + memtables.iter().map(|it| it.size()).sum::<u64>();
+        Self { bytes, files: files.into_iter(), open: None, memtables, next_version: 0, seqno }
+    }
+
+    fn begin_file(&mut self, file: &File) -> io::Result<Bytes> {
+        let handle = fs::File::open(&*file.path)?;
+        let (length, listed) = (handle.metadata()?.len(), file.listed());
+        let mut chunk = vec![FILE];
+        chunk.put_u64_le(listed.id);
+        chunk.put_u128_le(listed.checksum.into_u128());
+        chunk.put_u64_le(listed.base);
+        chunk.put_u64_le(length);
+        self.open = Some((file.clone(), handle.take(length)));
+        Ok(chunk.into())
+    }
+
+    fn next_changes(&mut self) -> Option<Bytes> {
+        loop {
+            let mut bytes = 0;
+            let versions = self.memtables.last()?.versions_from(self.next_version);
+            let versions = Vec::from_iter(versions.take_while(|version| {
+                let has_room = bytes < CHUNK_BYTES;
+                bytes += version.key.len() + version.value.map_or(0, <[u8]>::len);
+                has_room && version.seqno < self.seqno
+            }));
+            if !versions.is_empty() {
+                self.next_version += versions.len();
+                return Some([&[CHANGES], &redo::encode(&versions, &mut 0)[..]].concat().into());
+            }
+            self.memtables.pop();
+            self.next_version = 0;
+        }
+    }
+}
+
+impl ImageReader for OutgoingImage {
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn next(&mut self) -> Result<Option<Bytes>, Fault> {
+        self.open.take_if(|(_, unread)| unread.limit() == 0);
+        if let Some((file, unread)) = &mut self.open {
+            let length = usize::try_from(unread.limit()).unwrap_or(usize::MAX).min(CHUNK_BYTES);
+            let mut chunk = vec![DATA; 1 + length];
+            let read = unread.read_exact(&mut chunk[1..]);
+            read.map_err(|error| fault::io("reading", &file.path, &error))?;
+            return Ok(Some(chunk.into()));
+        }
+        let Some(file) = self.files.next() else { return Ok(self.next_changes()) };
+        self.begin_file(&file).map(Some).map_err(|error| fault::io("reading", &file.path, &error))
+    }
+}
