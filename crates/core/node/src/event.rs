@@ -34,6 +34,12 @@ pub enum Event {
         /// has accepted them.
         changes: Vec<(Index, Verdict)>,
     },
+    /// Sets how much log a leader keeps for peers that lag, beyond its policy. It should be about
+    /// the cost of a snapshot. It precedes each [`Durable`](Self::Durable), or is never sent.
+    CatchUpLimit {
+        /// The most bytes of such entries.
+        bytes: u64,
+    },
     /// The engine durably holds all entries up to the index.
     Durable {
         /// The last durable index.

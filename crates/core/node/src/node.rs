@@ -177,11 +177,19 @@ impl Node {
         Self { trust: Some(Trust::default()), ..self }
     }
 
+    /// Tells a new node how much disk space its log takes.
+    #[must_use]
+    pub fn with_log_bytes(mut self, bytes: u64) -> Self {
+        self.trim.inherit(bytes);
+        self
+    }
+
     /// Handles an event.
     pub fn handle(&mut self, now: Time, event: Event) {
         self.now = self.now.max(now);
         match event {
             Event::Applied { index, changes } => self.applied(index, changes),
+            Event::CatchUpLimit { bytes } => self.trim.set_catch_up_limit(bytes),
             Event::Durable { index } => {
                 self.admission.allowance.stored(index);
                 self.trim.durable(index);
@@ -695,24 +703,19 @@ impl Node {
         self.admission.allowance.renew(bytes);
         self.trim.free_bytes = spare_bytes;
         // Without writes, no other event retries a trim that waits for a peer.
-        if self.trim.waits_for_peer {
-            self.trim();
-        }
+        self.trim();
     }
 
     fn trim(&mut self) {
         if self.snapshots.is_installing() || !self.trim.is_due() {
             return;
         }
-        // The status is a copy of the whole state, so it is requested only if the trim depends on
-        // it.
-        if self.snapshots.has_arrived() {
-            self.snapshots.settle(self.now, self.applied, &self.consensus.status().peers);
-        }
+        let status = self.consensus.status();
+        self.snapshots.settle(self.now, self.applied, &status.peers);
         // The entries of a cache are applied before it has synced them, and no peer needs them.
-        let synced = (!self.policy.logs_are_durable).then(|| self.consensus.status().persisted);
-        let needed = self.snapshots.lowest(self.trim.oldest_affordable());
-        self.trim.waits_for_peer = needed.is_some();
+        let synced = (!self.policy.logs_are_durable).then_some(status.persisted);
+        let after_snapshot = self.snapshots.lowest(self.trim.oldest_affordable());
+        let needed = after_snapshot.into_iter().chain(self.trim.needed_by(&status.peers)).min();
         if let Some(marker) = self.trim.due(synced.or(needed)) {
             self.effects.push_back(Effect::Trim { marker });
         }
@@ -919,6 +922,7 @@ impl Node {
         let changed = (before.term, before.leader) != (leadership.term, leadership.leader);
         if leadership.leader == Some(self.id) {
             self.membership.elected(leadership.term);
+            self.trim.elected();
         } else {
             // Consensus requests no other snapshot for a peer before the last one has ended, even
             // if this member leads again.

@@ -101,12 +101,6 @@ impl Snapshots {
         mem::take(&mut self.wanted)
     }
 
-    /// Whether the log is kept for peers that have received a snapshot. [`settle`](Self::settle)
-    /// updates this.
-    pub(crate) fn has_arrived(&self) -> bool {
-        !self.arrived.is_empty()
-    }
-
     /// Stops keeping the log for peers that have run out of time or were removed. A peer that has
     /// installed its snapshot still lacks all writes since, so it gets more time while it gains on
     /// the `applied` index.

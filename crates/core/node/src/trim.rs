@@ -1,8 +1,8 @@
 //! Decides how much of the log is kept.
 //!
 //! Only peers that are behind need entries up to the engine's durable index. The log keeps as many
-//! of them as a number of entries and a number of bytes allow. A peer that is further behind
-//! receives a snapshot.
+//! of them as a number of entries and a number of bytes allow. A leader keeps more for a peer that
+//! is further behind, while that is cheaper than a snapshot and the disk has room.
 //!
 //! A trim ends at a *point*: a position whose configuration is remembered, because the log's marker
 //! contains both.
@@ -11,7 +11,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use core::iter;
 
-use consensus::Marker;
+use consensus::{Marker, PeerStatus};
 use units::{ConfState, Index, Position};
 
 /// The most points that are remembered. Beyond it, every second one is dropped. There are many
@@ -21,6 +21,19 @@ const POINTS_MAX: usize = 256;
 /// The most bytes that a member without peers keeps. A new peer needs the whole log or a snapshot,
 /// so these entries only serve a copy of the running member whose engine is older than its log.
 const ALONE_BYTES_MAX: u64 = 2 << 20;
+
+/// The policy may keep so many bytes even if disk space is low. Otherwise a peer that is a moment
+/// behind would need a snapshot, for which its disk may have no room.
+const LOW_SPACE_BYTES_MAX: u64 = 64 << 20;
+
+/// More than the default policy leaves on the disk.
+const INHERITED_BYTES_MIN: u64 = 2 * LOW_SPACE_BYTES_MAX;
+
+/// The most entries kept for a peer that lags. The log's index takes 48 MiB of memory for them.
+const CATCH_UP_ENTRIES_MAX: u64 = 4 << 20;
+
+/// What an entry takes on the disk besides its data, approximately.
+const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 /// How much of the log is kept for peers that are behind, and how often it is trimmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +65,12 @@ pub(crate) struct Trim {
     running: Option<Point>,
     /// The free space at the last check of the disk, less the node's margin.
     pub(crate) free_bytes: u64,
-    /// Whether the receiver of a snapshot limited the last attempt to trim.
-    pub(crate) waits_for_peer: bool,
+    /// The last [`Event::CatchUpLimit`](crate::Event::CatchUpLimit), and the head's bytes then.
+    catch_up_limit: Option<(u64, u64)>,
+    /// See [`inherit`](Self::inherit).
+    inherited_bytes: u64,
+    /// Where the log began when this member was last elected.
+    trimmed_at_election: Index,
 }
 
 /// A position at which a trim may end.
@@ -81,7 +98,18 @@ impl Trim {
             trimmed,
             running: None,
             free_bytes: u64::MAX,
-            waits_for_peer: false,
+            catch_up_limit: None,
+            inherited_bytes: 0,
+            trimmed_at_election: log.index,
+        }
+    }
+
+    /// Records the size of the log at the start. Only a log that was kept for a peer is counted,
+    /// because the size includes files that are allocated but unused.
+    pub(crate) fn inherit(&mut self, bytes: u64) {
+        if bytes > INHERITED_BYTES_MIN {
+            (self.inherited_bytes, self.head.bytes) = (bytes, bytes);
+            self.points = VecDeque::from([self.head.clone()]);
         }
     }
 
@@ -129,6 +157,36 @@ impl Trim {
         oldest.unwrap_or(&self.head).position.index
     }
 
+    pub(crate) fn set_catch_up_limit(&mut self, bytes: u64) {
+        self.catch_up_limit = (bytes > 0).then_some((bytes, self.head.bytes));
+    }
+
+    /// Records that this member has become the leader.
+    pub(crate) fn elected(&mut self) {
+        self.trimmed_at_election = self.running.as_ref().unwrap_or(&self.trimmed).position.index;
+    }
+
+    /// The index after which a leader keeps the log for the peers that can catch up from it.
+    pub(crate) fn needed_by(&self, peers: &[PeerStatus]) -> Option<Index> {
+        // The entries since the last report may have enlarged the store by their own size.
+        let (limit, reported_at) = self.catch_up_limit?;
+        let bytes_max =
+            limit.saturating_add(self.head.bytes - reported_at).min(self.free_bytes / 2);
+        let fits = |point: &&Point| {
+            let entries = self.head.position.index.0 - point.position.index.0;
+            let bytes = self.head.bytes - point.bytes + entries * ENTRY_OVERHEAD_BYTES;
+            entries <= CATCH_UP_ENTRIES_MAX && bytes <= bytes_max
+        };
+        let oldest = iter::once(&self.trimmed).chain(&self.points).find(fits)?.position.index;
+        // A peer that has not responded in this term may need any entry. This is usually the former
+        // leader, while it restarts.
+        let needed = peers.iter().map(|peer| match peer.matched {
+            Index(0) => self.trimmed_at_election,
+            matched => matched,
+        });
+        needed.filter(|index| *index >= oldest).min()
+    }
+
     /// The marker for a trim, if one is due. It is not above `limit`.
     pub(crate) fn due(&mut self, limit: Option<Index>) -> Option<Marker> {
         let limit = limit.map_or(self.durable, |limit| self.durable.min(limit));
@@ -146,8 +204,10 @@ impl Trim {
         }
         let (policy, kept_bytes) = (self.policy, self.kept_bytes_max());
         let point = self.points.iter().rev().find(|point| {
+            // The inherited log has no points, so a disk that needs its space gets all of it.
+            let is_given_up = point.bytes == self.inherited_bytes && point.bytes > self.free_bytes;
             point.position.index <= limit
-                && self.head.is_beyond(point, policy.kept_entries_max, kept_bytes)
+                && (is_given_up || self.head.is_beyond(point, policy.kept_entries_max, kept_bytes))
         })?;
         let worth_it = point.is_beyond(&self.trimmed, policy.step_entries, policy.step_bytes);
         worth_it.then_some(point)
@@ -158,7 +218,7 @@ impl Trim {
         if members.voters.len() == 1 && members.learners.is_empty() && !members.is_joint() {
             self.policy.kept_bytes_max.min(ALONE_BYTES_MAX)
         } else {
-            self.policy.kept_bytes_max
+            self.policy.kept_bytes_max.min(LOW_SPACE_BYTES_MAX.max(self.free_bytes / 2))
         }
     }
 
@@ -206,8 +266,8 @@ mod tests {
 
     use super::*;
 
-    /// Where the log is trimmed after 100 entries of 1 MiB.
-    fn trimmed_to(voters: Vec<NodeId>, learners: Vec<NodeId>) -> Option<Index> {
+    /// A log with 100 entries of 1 MiB.
+    fn filled(voters: Vec<NodeId>, learners: Vec<NodeId>) -> Trim {
         let policy = TrimPolicy {
             kept_entries_max: 5000,
             kept_bytes_max: 64 << 20,
@@ -220,7 +280,60 @@ mod tests {
             trim.applied(Position { term: Term(1), index: Index(index) }, 1 << 20, &members);
         }
         trim.durable(Index(100));
-        trim.due(None).map(|marker| marker.position.index)
+        trim
+    }
+
+    fn trimmed_to(voters: Vec<NodeId>, learners: Vec<NodeId>) -> Option<Index> {
+        filled(voters, learners).due(None).map(|marker| marker.position.index)
+    }
+
+    fn peer(matched: u64) -> PeerStatus {
+        let (matched, state) = (Index(matched), consensus::PeerState::Probe);
+        PeerStatus { id: NodeId(2), matched, next: matched, state, active: false, learner: false }
+    }
+
+    #[test]
+    fn the_log_is_kept_for_the_slowest_peer_within_the_limit_and_the_free_space() {
+        let mut trim = filled(vec![NodeId(1), NodeId(2)], vec![]);
+        let mut needed = |limit_mib: u64, free_mib: u64| {
+            trim.set_catch_up_limit(limit_mib << 20);
+            trim.free_bytes = free_mib << 20;
+            trim.needed_by(&[10, 20].map(peer)).map(|index| index.0)
+        };
+        assert_eq!([95, 85, 75].map(|limit| needed(limit, 1_000)), [Some(10), Some(20), None]);
+        assert_eq!([190, 170, 150].map(|free| needed(1_000, free)), [Some(10), Some(20), None]);
+    }
+
+    #[test]
+    fn a_silent_peer_holds_the_log_once_in_a_term() {
+        let mut trim = filled(vec![NodeId(1), NodeId(2)], vec![]);
+        trim.set_catch_up_limit(u64::MAX);
+        assert_eq!(trim.needed_by(&[peer(0)]), Some(Index(0)));
+        let marker = trim.due(None).expect("the log exceeds the policy");
+        trim.trimmed(&marker);
+        assert_eq!(trim.needed_by(&[peer(0)]), None);
+        trim.elected();
+        assert_eq!(trim.needed_by(&[peer(0)]), Some(Index(36)));
+    }
+
+    #[test]
+    fn a_long_log_from_before_the_start_is_given_up_without_further_writes() {
+        let before = filled(vec![NodeId(1), NodeId(2)], vec![]);
+        let mut trim = Trim::new(before.policy, before.head.marker(), Position::default());
+        trim.inherit(1 << 30);
+        trim.durable(Index(100));
+        assert!(!trim.is_due());
+        trim.free_bytes = 1 << 29;
+        assert_eq!(trim.due(None), Some(before.head.marker()));
+    }
+
+    #[test]
+    fn a_policy_without_a_byte_limit_yields_to_a_full_disk() {
+        let mut trim = filled(vec![NodeId(1), NodeId(2)], vec![]);
+        trim.policy.kept_bytes_max = u64::MAX;
+        assert!(!trim.is_due());
+        trim.free_bytes = 0;
+        assert_eq!(trim.due(None).map(|marker| marker.position.index), Some(Index(36)));
     }
 
     #[test]

@@ -51,6 +51,8 @@ type SimulatedMachine = EtcdMachine<MemberStop>;
 /// A member that runs.
 pub(crate) struct Running {
     pub(crate) machine: Machine,
+    /// The log that a leader keeps for a peer that lags.
+    catch_up_bytes: u64,
     orderer: ThreadQueue<Orderer<SimulatedMachine>>,
     log_writer: ThreadQueue<LogWriter>,
     applier: ThreadQueue<Applier<SimulatedMachine>>,
@@ -182,6 +184,8 @@ impl Running {
             pacer,
             distorter: Distorter::default(),
             stalls: lifecycle::Stalls::new(consensus_config(id, seed, parameters).heartbeat),
+            // In these runs, a short absence ends with entries, and a long one with a snapshot.
+            catch_up_bytes: if parameters.kept_entries == 5 { 16 << 10 } else { 0 },
             orderer: ThreadQueue::new(Orderer::new(node).gathering_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
             applier: ThreadQueue::new(Applier::new(applied_to)),
@@ -390,6 +394,9 @@ impl Running {
     pub(crate) fn sync_engine(&mut self) -> Result<(), MemberStop> {
         let Some(index) = self.machine.sync()? else { return Ok(()) };
         self.facts.note(Fact::Covered(index));
+        if self.catch_up_bytes > 0 {
+            self.handle(Event::CatchUpLimit { bytes: self.catch_up_bytes })?;
+        }
         self.handle(Event::Durable { index })
     }
 
