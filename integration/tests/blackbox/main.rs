@@ -36,6 +36,7 @@ mod habits;
 mod inspect;
 mod journal;
 mod lagging;
+mod large_stores;
 mod lifecycle;
 mod limits;
 mod lock_contention;

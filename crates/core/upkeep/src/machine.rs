@@ -314,6 +314,7 @@ impl Upkeep {
             | Question::Hash(_)
             | Question::Probe(())
             | Question::Events(())
+            | Question::Features(())
             | Question::JournalFull(()) => return Reply::Never,
         };
         answer.map_or(Reply::Later, Reply::Now)

@@ -70,6 +70,10 @@ pub enum Question {
     /// What the member has seen since its start. Programs that keep no events do not answer.
     #[prost(message, tag = "14")]
     Events(()),
+    /// The member's [`PeerFeatures`]. Neither etcd nor releases up to 0.1.4 respond.
+    #[doc(hidden)]
+    #[prost(message, tag = "15")]
+    Features(()),
 }
 
 /// An answer to a [`Question`].
@@ -141,6 +145,22 @@ pub enum Answer {
     /// What the member has seen.
     #[prost(message, tag = "21")]
     Events(EventList),
+    /// The response to [`Question::Features`].
+    #[doc(hidden)]
+    #[prost(message, tag = "22")]
+    Features(PeerFeatures),
+}
+
+/// The settings of a member that let its peers save work.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PeerFeatures {
+    /// The format of the engine images that it accepts as snapshots; empty if there is none.
+    #[prost(string, tag = "1")]
+    pub image_format: String,
+    /// Whether it compares the hashes of compactions while it leads.
+    #[prost(bool, tag = "2")]
+    pub checks_compactions: bool,
 }
 
 /// The answer to [`Question::Candidacy`].
@@ -370,7 +390,7 @@ pub(crate) fn copy_header(repair: u64) -> Bytes {
 
 #[derive(Clone, PartialEq, Message)]
 struct Asked {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     question: Option<Question>,
 }
 
@@ -378,7 +398,7 @@ struct Asked {
 struct Answered {
     #[prost(
         oneof = "Answer",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     answer: Option<Answer>,
 }

@@ -187,11 +187,8 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
 
     fn snapshot_for(&self, context: &Self::Context, to: NodeId) -> Snapshot {
         let state = self.machine.published();
-        if state.open_version().is_none() {
-            return self.snapshot();
-        }
         context.snapshot_taken(to, state);
-        Box::new(OpenExport { records: Export::new(state), _state: Arc::clone(state) })
+        Box::new(PinnedExport { records: Export::new(state), _state: Arc::clone(state) })
     }
 
     fn install(
@@ -514,13 +511,13 @@ impl<S> EtcdMachine<S> {
     }
 }
 
-/// The records of an open state. They keep the state alive for [`Context::snapshot_taken`].
-struct OpenExport {
+/// The records of a state. They keep the state alive for [`Context::snapshot_taken`].
+struct PinnedExport {
     records: Export,
     _state: Arc<Published>,
 }
 
-impl Records for OpenExport {
+impl Records for PinnedExport {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         self.records.next()
     }

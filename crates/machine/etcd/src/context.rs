@@ -58,7 +58,7 @@ pub trait Context<S> {
     /// When the member must stop.
     fn replace_with_copy(&self, current: &Marker) -> Result<Result<Machine, TaskError>, S>;
 
-    /// A snapshot of this open state was taken for a peer, which may need it in etcd's format. The
+    /// A snapshot of this state was taken for a peer, which may need it in another format. The
     /// snapshot's records keep this `Arc` alive, so a `Weak` reference suffices to find the state.
     fn snapshot_taken(&self, _to: NodeId, _published: &Arc<Published>) {}
 }

@@ -218,9 +218,6 @@ fn etcds_machine_passes_the_suite() {
 fn only_the_snapshot_of_an_open_state_keeps_that_state_for_the_context() {
     let mut member = InMemory::create();
     let machine = member.open();
-    drop(machine.snapshot_for(member.context(), NodeId(2)));
-    assert!(member.taken.borrow().is_empty());
-
     let version = Version { major: 3, minor: 6, patch: 0 };
     state::open::seed(&*member.engine(), version).unwrap();
     member.crash(machine, 0);

@@ -169,10 +169,11 @@ impl<R: Read> Blocks<R> {
         self.reader
     }
 
-    /// Reads a block's body. Memory grows with the bytes that arrive, so a damaged length costs
-    /// nothing.
+    /// Reads a block's body. Beyond the usual size, memory grows with the bytes that arrive, so a
+    /// damaged length costs nothing.
     fn read(&mut self, length: u64) -> io::Result<Vec<u8>> {
-        let mut body = Vec::new();
+        let mut body =
+            Vec::with_capacity(usize::try_from(length).unwrap_or(0).min(2 * BLOCK_BYTES));
         (&mut self.reader).take(length).read_to_end(&mut body)?;
         if body.len() as u64 == length {
             Ok(body)

@@ -30,6 +30,9 @@ const INSTALLING: &str = "installing";
 /// ended during the conversion. The directory is then removed.
 const CONVERTING: &str = "converting";
 
+/// A file is synced after so many bytes, or its last sync could outlast the sender's timeout.
+const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
+
 /// A directory with at most one received snapshot, which may be incomplete.
 #[derive(Debug)]
 pub struct Spool {
@@ -122,6 +125,19 @@ impl Spool {
                 Err(UnreadableSnapshot(error.to_string()))
             }
         }
+    }
+
+    /// Takes the place of a snapshot whose content the caller stores elsewhere. Its file is empty,
+    /// and only records the installation.
+    ///
+    /// # Errors
+    ///
+    /// When another snapshot is stored, or when the file cannot be created.
+    pub fn reserve(&self) -> io::Result<SpoolTicket> {
+        let ticket = self.hold()?;
+        let created = File::create_new(self.received(ticket)).map(BufWriter::new);
+        created.and_then(|file| self.persist(file)).inspect_err(|_| self.discard(ticket))?;
+        Ok(ticket)
     }
 
     /// Begins to receive a snapshot in another format.
@@ -223,12 +239,12 @@ impl Spool {
         if copied.read(&mut [0])? > 0 {
             return Err(io::Error::other("there is data after the snapshot's end"));
         }
-        self.persist(copied.copy)
+        self.persist(copied.copy.file)
     }
 
     /// Makes the file of a received snapshot durable.
-    fn persist(&self, file: LimitedFile<'_>) -> io::Result<()> {
-        let file = file.finish()?;
+    fn persist(&self, file: BufWriter<File>) -> io::Result<()> {
+        let file = file.into_inner()?;
         let began = Instant::now();
         file.sync_all()?;
         if let Some(syncs) = &self.syncs {
@@ -277,7 +293,7 @@ impl SpoolConversion<'_> {
             file.append(&chunk)?;
         }
         self.original_bytes = file.written;
-        file.finish()?;
+        file.file.flush()?;
         Ok(path)
     }
 
@@ -302,7 +318,7 @@ impl SpoolConversion<'_> {
         while let Some(chunk) = encoder.chunk(records).map_err(io::Error::other)? {
             file.append(&chunk)?;
         }
-        self.spool.persist(file)
+        self.spool.persist(file.file)
     }
 
     /// Removes the [directory](Self::directory), and returns the snapshot, which is then like a
@@ -400,11 +416,10 @@ impl<'a> LimitedFile<'a> {
         if self.written > (self.spare)() {
             return Err(io::ErrorKind::StorageFull.into());
         }
+        if self.written % UNSYNCED_BYTES_MAX < bytes.len() as u64 {
+            self.file.get_ref().sync_data()?;
+        }
         self.file.write_all(bytes)
-    }
-
-    fn finish(self) -> io::Result<File> {
-        self.file.into_inner().map_err(io::IntoInnerError::into_error)
     }
 }
 

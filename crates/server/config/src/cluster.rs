@@ -1,6 +1,7 @@
 //! The flags with which a member finds its cluster, checks it, and recovers it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -81,6 +82,12 @@ pub struct ClusterConfig {
     pub memory_limit: Option<u64>,
     /// `--upkeep-slowdown`
     pub upkeep_slowdown: u32,
+    /// Whether `--snapshot-catchup-entries` is set, even to its default.
+    #[doc(hidden)]
+    pub sets_catchup_entries: bool,
+    /// `--snapshot-rate-limit`, in bytes per second.
+    #[doc(hidden)]
+    pub snapshot_rate_limit: Option<NonZeroU64>,
     /// `--discovery-insecure-transport`, for the log.
     pub(crate) discovery_insecure_transport: bool,
 }
@@ -145,6 +152,8 @@ impl ClusterConfig {
             memory_limit: memory_limit(settings.text("memory-limit"))
                 .map_err(BadConfig::Cluster)?,
             upkeep_slowdown: u32::try_from(settings.uint("upkeep-slowdown")).unwrap_or(u32::MAX),
+            sets_catchup_entries: settings.is_given("snapshot-catchup-entries"),
+            snapshot_rate_limit: snapshot_rate_limit(settings.text("snapshot-rate-limit"))?,
             discovery_insecure_transport: settings.bool("discovery-insecure-transport"),
         })
     }
@@ -170,6 +179,17 @@ impl ClusterConfig {
             downgrade: self.downgrade_check_interval,
             learners: self.auto_promote_learners.then_some(PROMOTE_EVERY),
         }
+    }
+}
+
+/// A number without a unit is easily meant as megabytes, and would never let a snapshot finish.
+fn snapshot_rate_limit(text: &str) -> Result<Option<NonZeroU64>, BadConfig> {
+    const BYTES_MIN: u64 = 10_000;
+    match if text.is_empty() { Some(0) } else { go::parse_size(text.trim_end_matches("/s")) } {
+        Some(bytes @ (0 | BYTES_MIN..)) => Ok(NonZeroU64::new(bytes)),
+        _ => Err(BadConfig::Cluster(format!(
+            "--snapshot-rate-limit={text}: expected a size of at least 10kB, such as 50MB, or 0"
+        ))),
     }
 }
 

@@ -113,6 +113,13 @@ impl DataDir {
         })
     }
 
+    /// The disk space that the log takes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn log_bytes(&self) -> u64 {
+        home::bytes_below(&self.log)
+    }
+
     /// The mark that shows whether the log is stale or missing.
     #[must_use]
     pub fn high_water_mark(&self) -> HighWaterMark {

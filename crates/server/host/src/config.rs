@@ -100,6 +100,13 @@ pub struct Resources {
     /// Receives the claims of peers that this member was removed, while it has a timeline. Without
     /// this, the member stops at the first claim.
     pub removal_claims: Option<Arc<RemovalClaims>>,
+    /// The most log that a leader keeps for peers that lag, beyond [`Config::trim`]. The size of
+    /// the store limits it, too.
+    #[doc(hidden)]
+    pub catch_up_bytes_max: u64,
+    /// The disk space that the log takes at the start; 0 if that is unknown.
+    #[doc(hidden)]
+    pub log_bytes: u64,
 }
 
 impl Default for Resources {
@@ -110,6 +117,8 @@ impl Default for Resources {
             distrusts_peers: false,
             high_water_mark: None,
             removal_claims: None,
+            catch_up_bytes_max: 0,
+            log_bytes: 0,
         }
     }
 }

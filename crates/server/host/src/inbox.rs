@@ -18,8 +18,8 @@ use transport::{
 use units::{EntryKind, NodeId};
 use upkeep::question::{Question, is_copy};
 
-use crate::disks::EtcdSnapshots;
 use crate::disks::space::FreeSpace;
+use crate::disks::{EtcdSnapshots, Images};
 use crate::latest::Latest;
 use crate::monitoring::Metrics;
 use crate::peers::{Peers, SnapshotPurpose};
@@ -146,9 +146,13 @@ impl Sink for Inbox {
         }
         let (began, metrics) = (Instant::now(), &member.metrics);
         metrics.snapshots_received.begin(from);
-        let spool = member.spool.receive(source, &|| member.free_space.spare());
-        metrics.snapshots_received.end(from, spool.is_ok());
-        let spool = spool?;
+        let received = if Images::is_image(&header) {
+            member.effects.images.receive(&header, source)
+        } else {
+            member.spool.receive(source, &|| member.free_space.spare()).map(|spool| (header, spool))
+        };
+        metrics.snapshots_received.end(from, received.is_ok());
+        let (header, spool) = received?;
         metrics.spooled.took(began.elapsed());
         // The node answers by installing or discarding the snapshot. If the member stops before
         // that, its next start removes the snapshot.
@@ -169,7 +173,17 @@ impl Sink for Inbox {
         }
         // This event must not be dropped, because the node sends the peer no other snapshot before
         // it knows how this one ended.
-        member.queues.post(Event::SnapshotSent { to, arrived });
+        if arrived {
+            member.queues.post(Event::SnapshotSent { to, arrived });
+        } else {
+            member.effects.snapshot_sender.report_failure(to);
+        }
+    }
+
+    /// etcd cannot resume, and a repair turns to another source instead.
+    fn resumes_snapshot(&self, header: &[u8]) -> bool {
+        let is_running = self.member().is_some_and(|member| !member.shutdown.has_stopped());
+        is_running && !is_copy(header) && !header.starts_with(ETCD_SNAPSHOT)
     }
 
     fn unreachable(&self, peer: NodeId) {

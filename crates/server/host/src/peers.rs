@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use tracing::info;
 use transport::{CallError, Peer, Source, Standing, Transport};
 use units::{Index, NodeId};
+use upkeep::question::PeerFeatures;
 
 use crate::latest::Latest;
 use crate::policy::ClusterPolicy;
@@ -31,7 +32,7 @@ const COMPARE_EVERY: Duration = Duration::from_millis(20);
 /// The peers of a member, and how they are reached.
 pub(crate) struct Peers {
     /// This member, which is no peer of itself.
-    node: NodeId,
+    pub(crate) node: NodeId,
     latest: Arc<Latest>,
     ids: Arc<Ids>,
     routes: Mutex<Routes>,
@@ -43,6 +44,8 @@ pub(crate) struct Peers {
     pub(crate) calls: Waiters<Result<Bytes, CallError>>,
     /// The snapshots that are being sent.
     snapshots: Mutex<BTreeMap<NodeId, (SnapshotPurpose, SharedContent)>>,
+    /// The last response of each member about its features.
+    features: Mutex<BTreeMap<NodeId, Option<PeerFeatures>>>,
     /// How many frames of peers were rejected before they reached the node.
     frames_rejected: AtomicU64,
     /// Whether the cluster is open for etcd, for threads that must not wait for a lock.
@@ -96,6 +99,7 @@ impl Peers {
             connections: watch::Sender::new(()),
             calls: Waiters::new(),
             snapshots: Mutex::default(),
+            features: Mutex::default(),
             frames_rejected: AtomicU64::new(0),
             checks_proposals: AtomicBool::new(false),
         }

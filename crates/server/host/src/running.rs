@@ -19,7 +19,7 @@ use crate::peers::Peers;
 use crate::queues::Queues;
 use crate::requests::{Answers, Handover, Leases, MemberChanges, Registration, Requests};
 use crate::shutdown::Shutdown;
-use crate::threads::Threads;
+use crate::threads::{SnapshotSender, Threads};
 use crate::tokens::Tokens;
 use crate::upkeep_tasks::UpkeepTasks;
 
@@ -61,6 +61,7 @@ pub(crate) struct Teardown {
     pub(crate) reads: Arc<Reads>,
     pub(crate) stores: Arc<Stores>,
     pub(crate) runtime: Runtime,
+    pub(crate) snapshot_sender: Arc<SnapshotSender>,
     pub(crate) threads: Threads,
     pub(crate) upkeep_task: JoinHandle<()>,
     pub(crate) checkpoints_task: Option<JoinHandle<()>>,
@@ -106,6 +107,7 @@ impl Teardown {
         if let Some(task) = self.checkpoints_task {
             drop(task.await);
         }
+        self.snapshot_sender.close().await;
         self.peers.released().await;
         self.reads.close().await;
         self.hashes.close().await;

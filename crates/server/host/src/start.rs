@@ -160,8 +160,7 @@ fn launch(
     let has_journal = journaling.is_some();
     let ids =
         if has_journal { Ids::random(identity.node) } else { Ids::new(identity.node, unix_ms()) };
-    let log = opened.marker.position;
-    let applied = marker(&published);
+    let start = node::Start { applied: marker(&published), log: opened.marker.position };
     let machine_of_consensus = consensus(clock.now(), config.consensus.clone(), begin);
     check_journal(journaling.as_ref(), &*machine_of_consensus, &published)?;
     let term = machine_of_consensus.status().term;
@@ -169,7 +168,7 @@ fn launch(
     // another start or another member again, so it is drawn like the ids of requests.
     let first_read = ReadTicket(ids.draw());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
-    let node = Node::new(node, node::Start { applied, log }, machine_of_consensus);
+    let node = Node::new(node, start, machine_of_consensus).with_log_bytes(resources.log_bytes);
     let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
     if let Some(timeline) = published.enforced_timeline(identity.node) {
         node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));
@@ -196,6 +195,7 @@ fn launch(
         free_space: space.free_space(),
         memory: resources.memory,
         high_water_mark: resources.high_water_mark,
+        catch_up_bytes_max: resources.catch_up_bytes_max,
         removal_claims: resources.removal_claims,
         clock,
         metrics,

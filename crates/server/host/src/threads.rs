@@ -3,6 +3,7 @@
 
 mod effects;
 pub(crate) mod journal_calls;
+mod snapshot_sender;
 
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
@@ -11,6 +12,7 @@ use machine_etcd::run_upkeep;
 use pipeline::{LogWork, run_applier, run_log_writer, run_orderer};
 
 pub(crate) use self::effects::{Effects, JournalJobs, OwnProposal};
+pub(crate) use self::snapshot_sender::SnapshotSender;
 use crate::disks::space::{self, Space};
 use crate::error::StopReason;
 use crate::queues::Queues;

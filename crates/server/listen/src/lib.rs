@@ -43,7 +43,9 @@ mod workers;
 
 pub use early::Starting;
 pub use guard::Handshaker;
-pub use serve::{Bound, Client, Keepalive, Listening, Options, connections_max, for_all_clients};
+pub use serve::{
+    Bound, Client, Keepalive, Listening, Options, connections_max, for_all_clients, log_descriptors,
+};
 pub use socket::{BindError, IncomingTunnels, Ports, Tunnel};
 pub use unread::RequestBody;
 pub use workers::Workers;

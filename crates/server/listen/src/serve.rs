@@ -310,7 +310,8 @@ impl Listening {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let places = connections_max(DESCRIPTORS_KEPT + workers.descriptors_max());
+        let places =
+            connections_max(DESCRIPTORS_KEPT + log_descriptors() + workers.descriptors_max());
         let places = Arc::new(Semaphore::new(places));
         let reclaimer = self.memory.clone().map(Reclaimer::new);
         let mut reclaiming = JoinSet::new();
@@ -586,6 +587,14 @@ fn builder(options: &Options, streams: Streams) -> auto::Builder<Streams> {
         .keep_alive_interval(options.keepalive.interval)
         .keep_alive_timeout(options.keepalive.timeout);
     builder
+}
+
+/// The further descriptors that connections leave for a Raft log that is kept for a slow peer: a
+/// sixteenth of those beyond the usual reserve, which is 32 GB of log with a limit of 65,536.
+#[doc(hidden)]
+#[must_use]
+pub fn log_descriptors() -> u64 {
+    (connections_max(DESCRIPTORS_KEPT) as u64 / 16).min(16 << 10)
 }
 
 /// The most connections of this process, if it keeps so many descriptors for other uses.

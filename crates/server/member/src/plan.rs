@@ -1,6 +1,7 @@
 //! Makes the parts of a member from its configuration, and runs them.
 
 use std::net::UdpSocket;
+use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,6 @@ use host::{
     Ending, Handle, Inbox, Inline, Journaling, MakeConsensus, Parts, Resources, Scratch, Space,
 };
 use lifecycle::Flags;
-use links::SNAPSHOT_BYTES_PER_SECOND;
 use node::TrimPolicy;
 use parking_lot::Mutex;
 use raftlog::{Identity, Opened};
@@ -80,10 +80,13 @@ const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// to other work.
 const READS_MAX: usize = 16;
 
-/// Limit of entries that are kept for peers that lag, in bytes. `--snapshot-catchup-entries` limits
-/// their number. A peer that lags further receives a snapshot. This takes about as long as sending
-/// this much log.
+/// By default, every member keeps etcd's number of entries, up to this size. A leader keeps more
+/// only while a peer needs them.
+const KEPT_ENTRIES: u64 = 5_000;
 const KEPT_BYTES_MAX: u64 = 64 << 20;
+
+/// The log that one file descriptor holds, with the default component.
+const LOG_BYTES_PER_DESCRIPTOR: u64 = 8_000_000;
 
 /// The log is also trimmed when this many bytes can go, although fewer than `--snapshot-count`
 /// entries can. It is not trimmed more often, because each trim costs a sync.
@@ -145,6 +148,9 @@ impl Plan {
         resources.memory = config.cluster.memory();
         resources.upkeep_slowdown = config.cluster.upkeep_slowdown;
         resources.removal_claims = chosen.journal.is_none().then(Arc::default);
+        if !keeps_fixed_entries(&config) && chosen.stores.log.is_durable() {
+            resources.catch_up_bytes_max = descriptor_bytes_max();
+        }
         info!("memory-limit-bytes" = resources.memory.limit(), "set the memory budget");
         if resources.memory.limit() < budget::LIMIT_BYTES_MIN {
             tracing::warn!(
@@ -272,12 +278,7 @@ fn host_config(
             progress_every: config.watch_progress_interval,
             seed: 0,
         },
-        trim: TrimPolicy {
-            kept_entries_max: config.snapshot_catchup_entries,
-            kept_bytes_max: KEPT_BYTES_MAX,
-            step_entries: config.snapshot_count.max(1),
-            step_bytes: TRIM_STEP_BYTES,
-        },
+        trim: trim_policy(config),
         request_timeout: config.request_timeout(),
         request_bytes_max: config.request_bytes_max,
         token_ttl: config.auth_token_ttl,
@@ -299,6 +300,29 @@ fn host_config(
         scratch: None,
         auto_repair: config.cluster.auto_repair,
     }
+}
+
+fn trim_policy(config: &Config) -> TrimPolicy {
+    TrimPolicy {
+        kept_entries_max: config.snapshot_catchup_entries,
+        kept_bytes_max: if keeps_fixed_entries(config) {
+            descriptor_bytes_max()
+        } else {
+            KEPT_BYTES_MAX
+        },
+        step_entries: config.snapshot_count.max(1),
+        step_bytes: TRIM_STEP_BYTES,
+    }
+}
+
+/// Whether the user has chosen how many entries are kept. An embedding program sets only the field.
+fn keeps_fixed_entries(config: &Config) -> bool {
+    config.cluster.sets_catchup_entries || config.snapshot_catchup_entries != KEPT_ENTRIES
+}
+
+/// The longest log for which the process has file descriptors.
+fn descriptor_bytes_max() -> u64 {
+    KEPT_BYTES_MAX + listen::log_descriptors() * LOG_BYTES_PER_DESCRIPTOR
 }
 
 /// A journal's member has no log, so only its engine can show that the journal has lost entries.
@@ -414,6 +438,7 @@ impl Plan {
         } else {
             let is_synced =
                 self.chosen.stores.log.is_durable() && !self.data.log_site().skips_syncs;
+            resources.log_bytes = self.data.log_bytes();
             resources.high_water_mark = is_synced.then(|| self.data.high_water_mark());
             let config =
                 host::Config { force_new_cluster: forces, scratch: Some(self.scratch()), ..usual };
@@ -453,7 +478,10 @@ impl Plan {
             frame_bytes_max: FRAME_BYTES_MAX.max(config.request_bytes_max.saturating_mul(2)),
             call_timeout: config.request_timeout(),
             connect_timeout: config.connect_timeout(),
-            snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
+            snapshot_bytes_per_second: config
+                .cluster
+                .snapshot_rate_limit
+                .unwrap_or(NonZeroU64::MAX),
             local_address: config.local_address(),
         };
         let AmongPeers { runtime, sockets } = among_peers;

@@ -112,10 +112,16 @@ pub(super) const RAFT: &[Flag] = &[
         "applied entries after which the Raft log is trimmed",
     ),
     flag(
+        "snapshot-rate-limit",
+        SettingType::Text,
+        "",
+        "bytes per second for each snapshot sent to a peer, such as 50MB; unlimited by default",
+    ),
+    flag(
         "snapshot-catchup-entries",
         SettingType::Uint,
         "5000",
-        "log entries kept for slow followers when the log is trimmed",
+        "log entries kept for slow followers; if unset, a leader keeps up to the store's size",
     ),
     flag(
         "downgrade-check-time",

@@ -46,6 +46,7 @@ const PUT_OFF_BYTES_MAX: u64 = 256 << 10;
 
 /// Syncs the engine regularly, and early if the log could be trimmed by a step afterwards.
 pub(crate) struct EngineSync {
+    pub(crate) catch_up_bytes_max: u64,
     pub(crate) high_water_mark: Option<HighWaterMark>,
     pub(crate) latest: Arc<Latest>,
     pub(crate) queues: Arc<Queues>,
@@ -175,6 +176,9 @@ impl EngineSync {
                 Ok(()) => {
                     *durable = Some(index);
                     self.durable_index.store(index.0, Ordering::Relaxed);
+                    // A peer that lacks more than the store's size is better off with a snapshot.
+                    let bytes = self.latest.peek(|state| state.size()).min(self.catch_up_bytes_max);
+                    self.queues.post(Event::CatchUpLimit { bytes });
                     self.queues.post(Event::Durable { index });
                     if self.is_snapshot_due(index) {
                         self.snapshot_index.store(index.0, Ordering::Relaxed);

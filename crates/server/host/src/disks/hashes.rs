@@ -4,6 +4,9 @@
 //! another answer afterwards, and members that compact at different times would seem to differ. As
 //! in etcd, each compaction therefore leaves the hash of the keyspace as it was before.
 //! The member answers with it until the process ends.
+//!
+//! That hash reads the whole store. A large store gets one only if some voter may compare it.
+//! Otherwise the member responds like an etcd that has restarted since the compaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +17,19 @@ use scheduler::Priority;
 use state::{Published, read};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::{Semaphore, watch};
-use units::Revision;
-use upkeep::COMPACTION_HASHES_MAX;
+use units::{NodeId, Revision};
 use upkeep::question::Hashed;
+use upkeep::{COMPACTION_HASHES_MAX, Checks};
 
 use super::pace::Pace;
 use crate::error::StopReason;
+use crate::peers::Peers;
+use crate::policy::ClusterPolicy;
 use crate::shutdown::{Shutdown, catch_panic};
+
+/// A store up to this size is hashed in any case. That takes some ten milliseconds, and clients
+/// that ask for the hash of a compacted revision get etcd's response.
+const ALWAYS_HASHED_BYTES: u64 = 16 << 20;
 
 /// A hash of a member's keyspace. Equal members have equal hashes for the same revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +59,8 @@ pub(crate) struct CompactionHashes {
     /// Whether a call waits for that computation.
     is_awaited: Arc<AtomicBool>,
     pub(crate) pace: Arc<Pace>,
+    checks: Checks,
+    peers: Arc<Peers>,
     shutdown: Arc<Shutdown>,
     runtime: Runtime,
 }
@@ -57,9 +68,15 @@ pub(crate) struct CompactionHashes {
 type PendingHash = watch::Receiver<Option<Hashed>>;
 
 impl CompactionHashes {
-    pub(crate) fn new(pace: Arc<Pace>, shutdown: Arc<Shutdown>, runtime: Runtime) -> Self {
+    pub(crate) fn new(
+        pace: Arc<Pace>,
+        checks: Checks,
+        peers: Arc<Peers>,
+        shutdown: Arc<Shutdown>,
+        runtime: Runtime,
+    ) -> Self {
         let (hashing, is_awaited) = (Arc::new(Semaphore::new(1)), Arc::default());
-        Self { kept: Mutex::default(), hashing, is_awaited, pace, shutdown, runtime }
+        Self { kept: Mutex::default(), hashing, is_awaited, pace, checks, peers, shutdown, runtime }
     }
 
     /// Lets the running computation come before work that nothing waits for.
@@ -139,7 +156,11 @@ impl CompactionHashes {
             let priority = if is_awaited { Priority::Awaited } else { Priority::Background };
             (!stopping.has_stopped()).then_some(priority)
         });
+        let (is_needed, runtime) = (self.is_needed(&published), self.runtime.clone());
         self.runtime.spawn_blocking(move || {
+            if !runtime.block_on(is_needed) {
+                return drop(published);
+            }
             let hashed = catch_panic(|| {
                 read::hash_compaction(&published, former).map_err(StopReason::Engine)
             });
@@ -164,5 +185,26 @@ impl CompactionHashes {
             }
         });
         true
+    }
+
+    /// Whether a compaction of this state needs a hash. Any voter can become leader, whose flags
+    /// decide about the check. etcd and older releases do not report theirs.
+    fn is_needed(&self, state: &Published) -> impl Future<Output = bool> + use<> {
+        let is_certain = self.checks.compactions.is_some()
+            || state.size() <= ALWAYS_HASHED_BYTES
+            || ClusterPolicy::of(state).admitted_etcd.is_some();
+        let mut voters: Vec<NodeId> = state.conf_state.voters.clone();
+        voters.retain(|voter| !is_certain && *voter != self.peers.node);
+        let peers = Arc::clone(&self.peers);
+        async move {
+            for voter in voters {
+                let features = peers.features_of(voter).await;
+                let features = features.unwrap_or_else(|_| peers.last_features_of(voter));
+                if features.is_none_or(|it| it.checks_compactions) {
+                    return true;
+                }
+            }
+            is_certain
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backend::{Backend, Batch, Fault, Records, Stats, View};
+use backend::{Backend, Batch, Fault, ImageWriter, Records, Stats, Table, View};
 use parking_lot::Mutex;
 use raftlog::{LogReader, Marker, RaftLog, WriteCost};
 use scheduler::{Pacer, Signal};
@@ -83,6 +83,14 @@ impl Backend for MeteredEngine {
         let replaced = self.engine.replace(records);
         self.outdate();
         replaced
+    }
+
+    fn image_format(&self) -> Option<&'static str> {
+        self.engine.image_format()
+    }
+
+    fn write_image(&self, tables: &'static [Table]) -> Result<Box<dyn ImageWriter>, Fault> {
+        self.engine.write_image(tables)
     }
 
     fn defragment(&self) -> Result<(), Fault> {

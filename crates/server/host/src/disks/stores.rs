@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use backend::{Backend, Fault, Records, Stats};
+use backend::{Backend, Fault, ImageWriter, Records, Stats};
 use parking_lot::{Mutex, RwLock};
 use raftlog::LogReader;
-use state::{Halt, Machine};
+use state::{Halt, Machine, TABLES};
 
 use super::pace::Pace;
 
@@ -23,6 +23,8 @@ pub(crate) struct Stores {
     open: RwLock<Option<OpenStores>>,
     /// Held while the engine is made durable or replaced, which exclude each other.
     engine: Mutex<()>,
+    /// The content of the snapshot in the spool, if that is an image.
+    image: Mutex<Option<Box<dyn ImageWriter>>>,
 }
 
 impl Stores {
@@ -32,7 +34,12 @@ impl Stores {
         pace: Arc<Pace>,
     ) -> Self {
         let open = OpenStores { backend, reader };
-        Self { pace, open: RwLock::new(Some(open)), engine: Mutex::new(()) }
+        Self {
+            pace,
+            open: RwLock::new(Some(open)),
+            engine: Mutex::new(()),
+            image: Mutex::default(),
+        }
     }
 
     /// Uses engine or log unless the member has stopped. Stopping waits until this returns.
@@ -44,6 +51,7 @@ impl Stores {
     /// Closes the engine and the log's reader, once nothing uses them any more.
     pub(crate) fn close(&self) {
         let open = self.open.write().take();
+        self.discard_image();
         // The lock is released before this, because closing an engine may take long.
         drop(open);
     }
@@ -62,6 +70,28 @@ impl Stores {
     pub(crate) fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let _exclusive = self.engine.lock();
         self.with_engine(|backend| backend.replace(records))
+    }
+
+    /// Begins to store an image, unless the member has stopped. The caller must hold the spool.
+    pub(crate) fn begin_image(&self) -> Option<Result<(), Fault>> {
+        self.with(|open| open.backend.write_image(&TABLES).map(|it| *self.image.lock() = Some(it)))
+    }
+
+    /// Uses that image, unless the member has stopped.
+    pub(crate) fn with_image<T>(&self, act: impl FnOnce(&mut dyn ImageWriter) -> T) -> Option<T> {
+        self.image.lock().as_mut().map(|image| act(&mut **image))
+    }
+
+    pub(crate) fn discard_image(&self) {
+        *self.image.lock() = None;
+    }
+
+    /// Replaces everything in the engine with the snapshot in the spool: its image if it has one,
+    /// or else these records.
+    pub(crate) fn install(&self, records: &mut dyn Records) -> Result<(), Fault> {
+        let Some(image) = self.image.lock().take() else { return self.replace(records) };
+        let _exclusive = self.engine.lock();
+        image.install()
     }
 
     /// Has the engine merge its files in the background, because much was deleted.

@@ -8,7 +8,7 @@ use state::Version;
 use tokio::time::sleep;
 use transport::{CallError, CallTicket};
 use units::NodeId;
-use upkeep::question::{Answer, Question};
+use upkeep::question::{Answer, PeerFeatures, Question};
 
 use super::Peers;
 use crate::error::{Error, TimeoutCause};
@@ -133,6 +133,32 @@ impl Peers {
             seen.leadership.leader.is_some() && seen.leadership.term > former.term
         };
         self.latest.until_leading(is_replaced).await;
+    }
+
+    /// A member's features; `None` if it does not report any.
+    pub(crate) async fn features_of(&self, id: NodeId) -> Result<Option<PeerFeatures>, CallError> {
+        let call = async || {
+            self.call(id, Question::Features(())).await.unwrap_or(Err(CallError::Unreachable))
+        };
+        let response = match call().await {
+            // The first call after the peer's restart can fail on the old connection.
+            Err(CallError::Unreachable) => call().await,
+            response => response,
+        };
+        let features = match response.map(|bytes| Answer::from_wire(&bytes)) {
+            Ok(Some(Answer::Features(features))) => Some(features),
+            Ok(_) | Err(CallError::NoAnswer) => None,
+            Err(error) => return Err(error),
+        };
+        let mut known = self.features.lock();
+        known.retain(|id, _| self.latest.peek(|state| state.conf_state.contains(*id)));
+        known.insert(id, features.clone());
+        Ok(features)
+    }
+
+    /// The last result of [`features_of`](Self::features_of) that was no error.
+    pub(crate) fn last_features_of(&self, id: NodeId) -> Option<PeerFeatures> {
+        self.features.lock().get(&id).cloned()?
     }
 
     /// The version of etcd that a member implements; `None` if it does not answer.

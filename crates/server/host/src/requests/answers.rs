@@ -14,11 +14,12 @@ use state::open::ClusterTransition;
 use state::read::{cached_hash_kv, hash_kv};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use units::{LeaseId, NodeId, Revision};
-use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, Question};
+use upkeep::question::{Answer, Hashed, LeaseAsked, LeaseLeft, PeerFeatures, Question};
 use upkeep::{Event, QuestionId, UpgradeAction};
 
 use super::{LeaseKeys, Leases, MemberChanges};
-use crate::disks::{CompactionHashes, KeyspaceHash, Reads};
+use crate::config::Config;
+use crate::disks::{CompactionHashes, Images, KeyspaceHash, Reads};
 use crate::error::{Error, TimeoutCause};
 use crate::latest::Latest;
 use crate::monitoring::Metrics;
@@ -31,7 +32,9 @@ const KEYS_ASKED_UP_TO: Level = Level(4);
 
 /// Answers the questions about requests of clients and the journal. Upkeep gets the others.
 pub(crate) struct Answers {
+    pub(crate) config: Arc<Config>,
     pub(crate) ids: Arc<Ids>,
+    pub(crate) images: Arc<Images>,
     pub(crate) latest: Arc<Latest>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) queues: Arc<Queues>,
@@ -60,6 +63,10 @@ impl Answers {
             Question::Events(()) => {
                 Ok(Answer::Events(proto::message!(EventList { events: self.latest.events.list() })))
             }
+            Question::Features(()) => Ok(Answer::Features(PeerFeatures {
+                image_format: self.images.format().unwrap_or_default().to_owned(),
+                checks_compactions: self.config.checks.compactions.is_some(),
+            })),
             _ => return self.ask_upkeep(|id| Event::Asked { id, question }).await.ok()?,
         };
         Some(answer.unwrap_or_else(Answer::from))

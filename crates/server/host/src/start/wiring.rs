@@ -15,7 +15,8 @@ use transport::{Peer, Transport};
 use crate::config::{Config, Journaling};
 use crate::disks::space::{FreeSpace, Space};
 use crate::disks::{
-    Checkpoints, CompactionHashes, Defragmenter, EngineSync, EtcdSnapshots, Reads, Stores, Wanted,
+    Checkpoints, CompactionHashes, Defragmenter, EngineSync, EtcdSnapshots, Images, Reads, Stores,
+    Wanted,
 };
 use crate::inbox::{Inbox, QUESTIONS_MAX, Recipients};
 use crate::latest::Latest;
@@ -32,7 +33,7 @@ use crate::requests::{
 };
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
-use crate::threads::{Effects, JournalJobs, OwnProposal, Threads, journal_calls};
+use crate::threads::{Effects, JournalJobs, OwnProposal, SnapshotSender, Threads, journal_calls};
 use crate::tokens::Tokens;
 use crate::upkeep_tasks::UpkeepTasks;
 
@@ -49,6 +50,7 @@ macro_rules! wire {
 /// What a member has once its log and its engine are open.
 pub(super) struct Foundation {
     pub(super) config: Arc<Config>,
+    pub(super) catch_up_bytes_max: u64,
     pub(super) clock: Clock,
     pub(super) high_water_mark: Option<home::HighWaterMark>,
     pub(super) removal_claims: Option<Arc<RemovalClaims>>,
@@ -111,7 +113,7 @@ impl Foundation {
         self.spawn_tasks(&effects, Arc::clone(&upkeep.handover));
         let teardown = wire!(Teardown {
             self: [latest, queues, stores, runtime],
-            effects: [hashes, peers, reads, shutdown];
+            effects: [hashes, peers, reads, shutdown, snapshot_sender];
             threads,
             checkpoints_task: checkpoints.map(|task| self.runtime.spawn(task)),
             upkeep_task: self.runtime.spawn(Arc::clone(&upkeep).run(upkeep_effects))
@@ -151,9 +153,15 @@ impl Foundation {
         let shutdown = Arc::new(Shutdown::new(queues.clone(), peers.clone(), runtime.clone()));
         let reads = Reads::new(config.reads_max, latest.clone(), shutdown.clone(), runtime.clone());
         let pace = Arc::clone(&self.stores.pace);
-        let hashes = Arc::new(CompactionHashes::new(pace, shutdown.clone(), runtime.clone()));
+        let hashes = Arc::new(CompactionHashes::new(
+            pace,
+            config.checks,
+            peers.clone(),
+            shutdown.clone(),
+            runtime.clone(),
+        ));
         let engine_sync = Arc::new(wire!(EngineSync {
-            self: [high_water_mark, latest, queues, stores];
+            self: [catch_up_bytes_max, high_water_mark, latest, queues, stores];
             shutdown: Arc::clone(&shutdown),
             trim: config.trim,
             durable_index: AtomicU64::new(0),
@@ -167,12 +175,23 @@ impl Foundation {
                 (Arc::clone(&checkpoints.health), parking_lot::Mutex::new(()));
             Arc::new(JournalJobs { calls, reporting, checkpoints, health })
         });
+        let images = Arc::new(
+            wire!(Images { self: [free_space, spool, stores]; is_disabled: false.into() }),
+        );
+        let snapshot_sender = Arc::new(wire!(SnapshotSender {
+            self: [latest, metrics, queues, stores, runtime];
+            images: Arc::clone(&images),
+            peers: Arc::clone(&peers),
+            shutdown: Arc::clone(&shutdown),
+            states: parking_lot::Mutex::default(),
+            negotiations: Arc::default()
+        }));
         let effects = Arc::new(wire!(Effects {
             self: [config, clock, latest, metrics, queues, spool, stores, runtime];
             peers, shutdown, hashes, engine_sync, own_proposals, upkeep_effects, journal,
             reads: Arc::new(reads),
             second_engine: Arc::default(),
-            snapshot_states: parking_lot::Mutex::default(),
+            images, snapshot_sender,
             lease_memory: LeaseMemory::new(&self.memory, self.latest.published().leases),
             tokens: Arc::new(Tokens::new(config.token_ttl)),
             stalls: Stalls::new(config.consensus.heartbeat)
@@ -249,8 +268,8 @@ impl Foundation {
             }
         }));
         let answers = wire!(Answers {
-            self: [ids, latest, metrics, queues],
-            effects: [hashes, peers, reads];
+            self: [config, ids, latest, metrics, queues],
+            effects: [hashes, images, peers, reads];
             leases,
             hash_cache: Arc::default(),
             members: Arc::clone(&members)

@@ -1,14 +1,12 @@
 //! Carries out the pipeline's effects with threads, disks and the transport.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use backend::Records;
-use bytes::Bytes;
 use consensus::JournalEffect;
-use hosting::{BlockingQueue, Clock, Export, Spool, on_the_wire, read_entries};
+use hosting::{BlockingQueue, Clock, Spool, on_the_wire, read_entries};
 use journal::RequestTicket;
 use lifecycle::Stalls;
 use machine::Snapshot;
@@ -22,22 +20,22 @@ use state::open::Doubt;
 use state::{Applied, Command, Compacted, Machine, Published, RoutineWrite, TABLES};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
-use tracing::{error, info, warn};
-use transport::{Source, UnreadableSnapshot};
+use tracing::error;
 use units::{Entry, Index, NodeId, Revision, Term, Time};
 use upkeep::{Incident, TaskError};
 use watch::ReadRequest;
 
+use super::snapshot_sender::SnapshotSender;
 use crate::config::Config;
 use crate::disks::{
-    Checkpoints, CompactionHashes, EngineSync, Reads, SecondEngine, Stores, snapshot_for_etcd,
+    Checkpoints, CompactionHashes, EngineSync, Images, Reads, SecondEngine, Stores,
 };
 use crate::error::{Error, StopReason};
 use crate::latest::{JournalHealth, Latest};
 use crate::lease_memory::LeaseMemory;
 use crate::log_lines;
 use crate::monitoring::Metrics;
-use crate::peers::{Peers, SnapshotPurpose};
+use crate::peers::Peers;
 use crate::policy::ClusterPolicy;
 use crate::queues::{HostedMachine, Queues};
 use crate::shutdown::{Shutdown, catch_panic};
@@ -93,9 +91,8 @@ pub(crate) struct Effects {
     pub(crate) own_proposals: mpsc::UnboundedSender<OwnProposal>,
     /// Takes the effects of upkeep that need Tokio.
     pub(crate) upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
-    /// The state of each peer's newest snapshot in an open cluster. The records of the snapshot
-    /// keep that state alive.
-    pub(crate) snapshot_states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
+    pub(crate) snapshot_sender: Arc<SnapshotSender>,
+    pub(crate) images: Arc<Images>,
     pub(crate) stalls: Stalls,
 }
 
@@ -158,7 +155,11 @@ impl Environment for Effects {
             Effect::Answer { ticket, answer: Answer::Status(status) } => {
                 self.queues.statuses.answer(ticket, Ok(status));
             }
-            Effect::DiscardSnapshot { spool } => self.spool.discard(spool),
+            Effect::DiscardSnapshot { spool } => {
+                // The spool admits the next image as soon as it is free.
+                self.stores.discard_image();
+                self.spool.discard(spool);
+            }
             Effect::HandingOver { to, lag } => {
                 log_lines::transfers::stalled(self.latest.identity.node, to, lag);
                 self.latest
@@ -182,7 +183,9 @@ impl Environment for Effects {
                     transport.send(to, on_the_wire(lane), frame);
                 }
             }
-            Effect::SendSnapshot { to, header, records } => self.send_snapshot(to, header, records),
+            Effect::SendSnapshot { to, header, records } => {
+                self.snapshot_sender.send(to, header, records)
+            }
             Effect::SnapshotInstalled { marker } => {
                 log_lines::applied_snapshot(&self.latest, marker);
                 let removed = self.spool.installed();
@@ -259,16 +262,14 @@ impl Context<StopReason> for Effects {
     }
 
     fn install(&self, records: &mut dyn Records) -> Result<Machine, StopReason> {
-        self.stores.replace(records)?;
+        self.stores.install(records)?;
         let machine = self.stores.open_machine(self.config.state)?;
         self.metrics.snapshot_installs.set(0);
         Ok(machine)
     }
 
     fn snapshot_taken(&self, to: NodeId, published: &Arc<Published>) {
-        let mut states = self.snapshot_states.lock();
-        states.retain(|_, state| state.strong_count() > 0);
-        states.insert(to, Arc::downgrade(published));
+        self.snapshot_sender.note_taken(to, published);
     }
 
     fn notify_upkeep(&self, event: upkeep::Event) {
@@ -415,48 +416,6 @@ impl Effects {
             let size = stores.stats().disk_bytes.max(in_use);
             log_lines::compactions::finished(revision, totals, hashed, (size, in_use));
         });
-    }
-
-    fn send_snapshot(&self, to: NodeId, header: Bytes, records: Snapshot) {
-        let records = self.stores.pace.awaited_records(records);
-        // The peer receives the copy of a repair. The node tries again later.
-        if self.peers.is_sending_snapshot(to) {
-            return self.queues.post(Event::SnapshotSent { to, arrived: false });
-        }
-        let snapshot = match self.snapshot_in_format_of(to, header, records) {
-            Ok(snapshot) => snapshot,
-            Err(error) => {
-                warn!("remote-peer-id" = %to, "error" = %error, "failed to send database snapshot");
-                return self.queues.post(Event::SnapshotSent { to, arrived: false });
-            }
-        };
-        info!("remote-peer-id" = %to, "sending database snapshot");
-        self.metrics.snapshots_sent.begin(to);
-        if !self.peers.send_snapshot(to, snapshot, SnapshotPurpose::CatchUp) {
-            self.metrics.snapshots_sent.end(to, false);
-            self.queues.post(Event::SnapshotSent { to, arrived: false });
-        }
-    }
-
-    /// The header and the content of a snapshot, in the format that the peer's program reads.
-    fn snapshot_in_format_of(
-        &self,
-        to: NodeId,
-        header: Bytes,
-        records: Snapshot,
-    ) -> Result<(Bytes, Box<dyn Source>), UnreadableSnapshot> {
-        let state = self.snapshot_states.lock().remove(&to).and_then(|state| state.upgrade());
-        if state.as_ref().is_some_and(|state| state.out_of_service().is_some()) {
-            return Err(UnreadableSnapshot("this member is out of service".into()));
-        }
-        if self.peers.etcd_release(to).is_none() {
-            return Ok((header, Box::new(Export::new(records))));
-        }
-        let closed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
-        let route = (self.latest.identity.node, to);
-        let state = state.ok_or_else(closed)?;
-        let state = Arc::new(self.stores.pace.awaited_state(&state));
-        snapshot_for_etcd(route, &header, state, &self.shutdown)
     }
 
     /// Reads old changes for watchers that are behind, on another thread.

@@ -1,0 +1,139 @@
+//! Snapshots that consist of an engine's image. Members with equal engines use them instead of
+//! records, so that the receiver writes the data once, while it arrives.
+//!
+//! ```text
+//!   header    "\0image" · format · 0 · size u64 LE · the node's header
+//!   content   as for records, with one record for each chunk of the image
+//! ```
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use backend::{Fault, ImageReader, Records, Table};
+use bytes::{Buf, Bytes};
+use hosting::{Chunks, Import, Spool};
+use machine::Snapshot;
+use node::SpoolTicket;
+use state::Published;
+use tracing::warn;
+use transport::{Source, UnreadableSnapshot};
+
+use super::Stores;
+use super::space::FreeSpace;
+
+/// No frame begins with these bytes.
+const MAGIC: &[u8] = b"\0image";
+
+const CHUNKS: Table = Table { id: 0, name: "image" };
+
+/// Sends and receives images.
+pub(crate) struct Images {
+    pub(crate) free_space: Arc<FreeSpace>,
+    pub(crate) spool: Arc<Spool>,
+    pub(crate) stores: Arc<Stores>,
+    /// Set when an image was damaged. Records leave out the unused parts of files, so they may
+    /// still succeed.
+    pub(crate) is_disabled: AtomicBool,
+}
+
+impl Images {
+    pub(crate) fn is_image(header: &[u8]) -> bool {
+        header.starts_with(MAGIC)
+    }
+
+    /// The format of the images that this member sends and accepts.
+    pub(crate) fn format(&self) -> Option<&'static str> {
+        let format = self.stores.with(|open| open.backend.image_format())?;
+        format.filter(|_| !self.is_disabled.load(Ordering::Relaxed))
+    }
+
+    /// The header and the content of a state's image, if it has the format that a peer accepts.
+    pub(crate) fn export(
+        self: &Arc<Self>,
+        state: &Published,
+        header: &[u8],
+        accepted_format: &str,
+    ) -> Option<(Bytes, Snapshot)> {
+        let format = self.format().filter(|format| *format == accepted_format)?;
+        let reader = state.snapshot.view().read_image()?;
+        let header = [&prefix(format), &reader.bytes().to_le_bytes()[..], header].concat();
+        Some((header.into(), Box::new(ImageChunks { reader, images: Arc::clone(self) })))
+    }
+
+    /// Verifies an image, and stores it next to the engine's content. Returns the node's header.
+    pub(crate) fn receive(
+        &self,
+        header: &Bytes,
+        source: &mut dyn Source,
+    ) -> Result<(Bytes, SpoolTicket), UnreadableSnapshot> {
+        let rest = self.format().and_then(|format| header.strip_prefix(&prefix(format)[..]));
+        let mut rest = rest.ok_or_else(|| rejected("this engine does not accept its format"))?;
+        let bytes = rest.try_get_u64_le().map_err(rejected)?;
+        self.check_space(bytes)?;
+        let ticket = self.spool.reserve().map_err(rejected)?;
+        self.store(source).inspect_err(|_| {
+            self.stores.discard_image();
+            self.spool.discard(ticket);
+        })?;
+        Ok((header.slice_ref(rest), ticket))
+    }
+
+    fn store(&self, source: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
+        let checked = |result: Option<Result<(), Fault>>| {
+            let result = result.ok_or_else(|| rejected("the member has stopped"))?;
+            result.inspect_err(|fault| self.disable_after(fault)).map_err(rejected)
+        };
+        checked(self.stores.begin_image())?;
+        let mut chunks = Import::new("the snapshot".into(), Chunks::new(source), &[CHUNKS]);
+        let unreadable = |fault: Fault| match fault {
+            // A lost connection is no sign of damage.
+            Fault::Corrupt { what, .. } => UnreadableSnapshot(what),
+            fault => rejected(fault),
+        };
+        while let Some((_, _, chunk)) = chunks.next().map_err(unreadable)? {
+            self.check_space(chunk.len() as u64)?;
+            checked(self.stores.with_image(|image| image.write(chunk)))?;
+        }
+        // The transport verifies the header only when the source is read to its end.
+        if source.next()?.is_some() {
+            return Err(rejected("there is data after the snapshot's end"));
+        }
+        checked(self.stores.with_image(|image| image.finish()))
+    }
+
+    fn check_space(&self, needed: u64) -> Result<(), UnreadableSnapshot> {
+        let missing = needed.saturating_sub(self.free_space.spare());
+        if missing == 0 {
+            return Ok(());
+        }
+        let missing = go::format_size(missing);
+        Err(rejected(format!("no storage space; free at least {missing} on the receiver's disk")))
+    }
+
+    fn disable_after(&self, fault: &Fault) {
+        if !matches!(fault, Fault::Full { .. }) {
+            warn!("error" = %fault, "failed to copy an engine's files; snapshots will use records");
+            self.is_disabled.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+fn prefix(format: &str) -> Vec<u8> {
+    [MAGIC, format.as_bytes(), &[0]].concat()
+}
+
+fn rejected(reason: impl ToString) -> UnreadableSnapshot {
+    UnreadableSnapshot(reason.to_string())
+}
+
+struct ImageChunks {
+    reader: Box<dyn ImageReader>,
+    images: Arc<Images>,
+}
+
+impl Records for ImageChunks {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        let chunk = self.reader.next().inspect_err(|fault| self.images.disable_after(fault))?;
+        Ok(chunk.map(|chunk| (CHUNKS, Bytes::new(), chunk)))
+    }
+}

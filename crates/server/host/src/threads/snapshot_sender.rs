@@ -1,0 +1,155 @@
+//! Sends a snapshot in the cheapest format that its receiver accepts.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hosting::Export;
+use machine::Snapshot;
+use node::Event;
+use parking_lot::Mutex;
+use state::Published;
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::RwLock;
+use tracing::{info, warn};
+use transport::{CallError, Source, UnreadableSnapshot};
+use units::{NodeId, Term};
+
+use crate::disks::{Images, Stores, snapshot_for_etcd};
+use crate::latest::Latest;
+use crate::monitoring::Metrics;
+use crate::peers::{Peers, SnapshotPurpose};
+use crate::policy::ClusterPolicy;
+use crate::queues::Queues;
+use crate::shutdown::Shutdown;
+
+/// The pause after a failed snapshot. A peer without disk space rejects each one at once.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+pub(crate) struct SnapshotSender {
+    pub(crate) images: Arc<Images>,
+    pub(crate) latest: Arc<Latest>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) shutdown: Arc<Shutdown>,
+    pub(crate) stores: Arc<Stores>,
+    pub(crate) runtime: Runtime,
+    /// The state of each peer's newest snapshot. The snapshot's records keep it alive.
+    pub(crate) states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
+    /// Shared by the tasks that wait for a peer's features. Their views keep the engine open.
+    pub(crate) negotiations: Arc<RwLock<()>>,
+}
+
+impl SnapshotSender {
+    pub(crate) fn note_taken(&self, to: NodeId, published: &Arc<Published>) {
+        let mut states = self.states.lock();
+        states.retain(|_, state| state.strong_count() > 0);
+        states.insert(to, Arc::downgrade(published));
+    }
+
+    /// Begins the transfer. The node receives [`Event::SnapshotSent`] at its end.
+    pub(crate) fn send(self: &Arc<Self>, to: NodeId, header: Bytes, records: Snapshot) {
+        let term = self.latest.leading().leadership.term;
+        if self.images.format().is_none() || self.peers.etcd_release(to).is_some() {
+            return self.begin(to, term, (header, records), "");
+        }
+        // Only `close` takes the lock exclusively.
+        let Ok(negotiation) = Arc::clone(&self.negotiations).try_read_owned() else { return };
+        let this = Arc::clone(self);
+        self.runtime.spawn(async move {
+            let snapshot = (header, records);
+            match this.peers.features_of(to).await {
+                // The peer may be starting, and records would take many times longer than files.
+                Err(error @ CallError::Unreachable) => {
+                    drop(snapshot);
+                    this.metrics.snapshots_sent.begin(to);
+                    this.metrics.snapshots_sent.end(to, false);
+                    this.fail(to, &error);
+                }
+                Ok(Some(features)) => this.begin(to, term, snapshot, &features.image_format),
+                Ok(None) | Err(_) => this.begin(to, term, snapshot, ""),
+            }
+            drop(negotiation);
+        });
+    }
+
+    /// Waits until only `Peers` holds snapshots. The member must have stopped.
+    pub(crate) async fn close(&self) {
+        drop(self.negotiations.write().await);
+    }
+
+    /// Lets the node try again after a pause.
+    pub(crate) fn report_failure(&self, to: NodeId) {
+        let queues = Arc::clone(&self.queues);
+        self.shutdown.spawn(async move {
+            tokio::time::sleep(RETRY_DELAY).await;
+            queues.post(Event::SnapshotSent { to, arrived: false });
+        });
+    }
+
+    fn fail(&self, to: NodeId, error: &dyn std::error::Error) {
+        warn!("remote-peer-id" = %to, "error" = %error, "failed to send database snapshot");
+        self.report_failure(to);
+    }
+
+    fn begin(&self, to: NodeId, term: Term, snapshot: (Bytes, Snapshot), image_format: &str) {
+        // The peer receives the copy of a repair. The node tries again later.
+        if self.peers.is_sending_snapshot(to) {
+            return self.report_failure(to);
+        }
+        let (header, content) = match self.encode(to, snapshot, image_format) {
+            Ok(snapshot) => snapshot,
+            Err(error) => return self.fail(to, &error),
+        };
+        let format = if Images::is_image(&header) { "files" } else { "records" };
+        info!("remote-peer-id" = %to, "format" = format, "sending database snapshot");
+        self.metrics.snapshots_sent.begin(to);
+        let content = Box::new(WithinTerm { content, term, latest: Arc::clone(&self.latest) });
+        if !self.peers.send_snapshot(to, (header, content), SnapshotPurpose::CatchUp) {
+            self.metrics.snapshots_sent.end(to, false);
+            self.report_failure(to);
+        }
+    }
+
+    fn encode(
+        &self,
+        to: NodeId,
+        snapshot: (Bytes, Snapshot),
+        image_format: &str,
+    ) -> Result<(Bytes, Box<dyn Source>), UnreadableSnapshot> {
+        let state = self.states.lock().remove(&to).and_then(|state| state.upgrade());
+        if state.as_ref().is_some_and(|state| state.out_of_service().is_some()) {
+            return Err(UnreadableSnapshot("this member is out of service".into()));
+        }
+        if self.peers.etcd_release(to).is_none() {
+            let image = state.and_then(|it| self.images.export(&it, &snapshot.0, image_format));
+            let (header, records) = image.unwrap_or(snapshot);
+            return Ok((header, Box::new(Export::new(self.stores.pace.awaited_records(records)))));
+        }
+        let closed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
+        let state = state
+            .filter(|state| ClusterPolicy::of(state).admitted_etcd.is_some())
+            .ok_or_else(closed)?;
+        let state = Arc::new(self.stores.pace.awaited_state(&state));
+        snapshot_for_etcd((self.latest.identity.node, to), &snapshot.0, state, &self.shutdown)
+    }
+}
+
+/// Ends a transfer with its term. The peer would discard the snapshot, and accepts none from the
+/// next leader meanwhile.
+struct WithinTerm {
+    content: Box<dyn Source>,
+    term: Term,
+    latest: Arc<Latest>,
+}
+
+impl Source for WithinTerm {
+    fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        if self.latest.leading().leadership.term > self.term {
+            return Err(UnreadableSnapshot("the leader has changed".into()));
+        }
+        self.content.next()
+    }
+}

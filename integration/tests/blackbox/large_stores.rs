@@ -1,0 +1,115 @@
+//! The cost of catching up and of compacting follows the change, not the size of the store.
+
+use std::io::{self, Read};
+use std::iter;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::ops::Range;
+use std::thread;
+
+use integration::{Cluster, Member, PATIENCE, Server, eventually, free_address, repeat_if_spoiled};
+
+/// The log is trimmed after a few entries.
+const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--snapshot-catchup-entries=2"];
+
+/// Puts an incompressible value of 1 MB for each key. Returns the last revision.
+fn put_megabytes(member: &Member, keys: Range<usize>) -> i64 {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let value: String = iter::repeat_with(|| rng.alphanumeric()).take(1_000_000).collect();
+    let mut client = member.client();
+    let put = |key: usize| eventually(PATIENCE, "a put", || client.put(&key.to_string(), &value));
+    keys.map(put).fold(0, i64::max)
+}
+
+/// Writes until the member has synced its engine twice, so that it has had reason to trim its log.
+fn write_past_a_trim(member: &mut Member) {
+    let (saved, mut client) = (member.snapshots_saved(), member.client());
+    eventually(PATIENCE, "two syncs of the engine", || {
+        client.put("small", "").map_err(|failure| failure.to_string())?;
+        (member.snapshots_saved() >= saved + 2).then_some(()).ok_or("too few".to_owned())
+    });
+}
+
+fn count_lines(member: &mut Member, text: &str) -> usize {
+    member.process().lines().iter().filter(|line| line.contains(text)).count()
+}
+
+#[test]
+fn a_follower_and_a_former_leader_that_miss_80_mb_catch_up_from_the_log() {
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::start_with(3, &["--snapshot-count=5"]);
+        put_megabytes(&cluster.members[0], 0..30);
+        for after_leader in [1, 0] {
+            let away = (cluster.leader() + after_leader) % 3;
+            let leader = cluster.leader();
+            write_past_a_trim(&mut cluster.members[leader]);
+            cluster.terminate(away);
+            let leader = cluster.leader();
+            put_megabytes(&cluster.members[leader], 0..80);
+            write_past_a_trim(&mut cluster.members[leader]);
+            cluster.members[away].start();
+            cluster.wait_for_same_hashes();
+            assert_eq!(cluster.members[away].snapshots_applied(), 0);
+        }
+    });
+}
+
+#[test]
+fn the_files_of_a_snapshot_arrive_although_no_connection_carries_all_of_them() {
+    repeat_if_spoiled(|| {
+        let mut cluster = Cluster::prepare(Server::under_test(), 3, &SHORT_LOG);
+        cluster.start_all();
+        cluster.terminate(2);
+        let leader = cluster.leader();
+        put_megabytes(&cluster.members[leader], 0..30);
+        write_past_a_trim(&mut cluster.members[leader]);
+
+        let (member, hidden) = (&mut cluster.members[2], free_address());
+        member.remove_flags("--listen-peer-urls");
+        member.add_flag(format!("--listen-peer-urls=http://{hidden}"));
+        forward_and_break(member.peer_url.trim_start_matches("http://"), hidden, 12 << 20);
+        member.start();
+        assert_eq!(count_lines(member, "receiving database snapshot"), 1);
+        cluster.wait_for_same_hashes();
+        let leader = &mut cluster.members[leader];
+        leader.wait_for_log(&["sending database snapshot", r#""format":"files""#]);
+        assert!(count_lines(leader, "resuming database snapshot") >= 2);
+    });
+}
+
+/// Forwards connections, and closes each one after its client has sent so many bytes.
+fn forward_and_break(from: &str, to: String, bytes: u64) {
+    let listener = TcpListener::bind(from).expect("the member has released its port");
+    let copy = |from: &TcpStream, mut to: &TcpStream, bytes: u64| {
+        // Either side may have closed its connection.
+        drop(io::copy(&mut from.take(bytes), &mut to));
+        drop([from, to].map(|socket| socket.shutdown(Shutdown::Both)));
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(&to) else { continue };
+            thread::spawn(move || {
+                thread::scope(|scope| {
+                    scope.spawn(|| copy(&server, &client, u64::MAX));
+                    copy(&client, &server, bytes);
+                });
+            });
+        }
+    });
+}
+
+#[test]
+fn a_large_store_is_hashed_at_a_compaction_only_if_some_voter_checks_that() {
+    let mut cluster = Cluster::start(2);
+    let is_hashed = |cluster: &mut Cluster, keys: Range<usize>| {
+        let revision = put_megabytes(&cluster.members[0], keys).to_string();
+        cluster.own_etcdctl().patient().run(&["compaction", &revision]);
+        let revision = format!(r#""compact-revision":{revision},"#);
+        let line = cluster.members[0].wait_for_log(&["finished scheduled compaction", &revision]);
+        line.contains(r#""hash""#)
+    };
+    assert!(is_hashed(&mut cluster, 0..1));
+    assert!(!is_hashed(&mut cluster, 1..20));
+    cluster.members[1].add_flag("--feature-gates=CompactHashCheck=true".to_owned());
+    cluster.members[1].restart();
+    assert!(is_hashed(&mut cluster, 0..1));
+}
