@@ -20,6 +20,10 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 /// milliseconds. That is more than 1,000 small puts have, whose groups should stay large.
 const GROUP_BYTES_MAX: usize = 512 << 10;
 
+/// During a long entry, an urgent request is compared with at most so many waiting entries. That
+/// takes a fraction of a millisecond.
+const OBSTACLES_MAX: usize = 256;
+
 /// Gives committed entries, snapshots and requests to the state machine.
 pub struct Applier<M> {
     /// Boxed, because each thread that takes this owner moves it.
@@ -164,8 +168,9 @@ impl<M: StateMachine> Applier<M> {
             // A small group is of no use to a request that cannot overtake the next one.
             let is_cut = !is_one_group && self.handle_urgent(environment, entries, later)?;
             let offered = if is_cut { first_group(entries) } else { entries };
-            let group =
-                self.machine.apply(context, offered, &mut changes).map_err(E::machine_failed)?;
+            let urgent = &mut || Self::take_urgent(environment, entries, later, OBSTACLES_MAX).0;
+            let group = self.machine.apply_with_urgent(context, offered, &mut changes, urgent);
+            let group = group.map_err(E::machine_failed)?;
             self.machine.publish(context, group).map_err(E::machine_failed)?;
             let applied = self.machine.applied();
             assert!(applied >= first.index, "the state machine has not applied {}", first.index);
@@ -183,14 +188,39 @@ impl<M: StateMachine> Applier<M> {
         entries: &[Entry],
         later: &mut VecDeque<Work<M::Request>>,
     ) -> Result<bool, E::StopReason> {
-        let mut is_clear = entries.iter().all(M::can_be_overtaken);
+        let (urgent, is_clear) = Self::take_urgent(environment, entries, later, 0);
+        for request in urgent {
+            let handled = self.machine.handle(environment.machine_context(), request);
+            handled.map_err(E::machine_failed)?;
+        }
+        Ok(is_clear)
+    }
+
+    /// Removes those requests. Each is compared with up to `obstacles_max` entries that not every
+    /// urgent request can overtake.
+    fn take_urgent<E: Environment<Machine = M>>(
+        environment: &E,
+        entries: &[Entry],
+        later: &mut VecDeque<Work<M::Request>>,
+        obstacles_max: usize,
+    ) -> (Vec<M::Request>, bool) {
+        let add = |obstacles: &mut Vec<Entry>, entries: &[Entry]| {
+            let mut found = entries.iter().filter(|entry| !M::can_be_overtaken(entry));
+            obstacles.extend(found.by_ref().take(obstacles_max - obstacles.len()).cloned());
+            found.next().is_none()
+        };
+        let mut obstacles = Vec::new();
+        let mut is_clear = add(&mut obstacles, entries);
         if !is_clear {
-            return Ok(false);
+            return (Vec::new(), false);
         }
         let mut overtakes = |work: &Work<M::Request>| {
             match work {
-                Work::Request(request) => return is_clear && M::is_urgent(request),
-                Work::Entries(entries) => is_clear &= entries.iter().all(M::can_be_overtaken),
+                Work::Request(request) => {
+                    let passes = |entry: &Entry| M::can_overtake(request, entry);
+                    return is_clear && M::is_urgent(request) && obstacles.iter().all(passes);
+                }
+                Work::Entries(entries) => is_clear &= add(&mut obstacles, entries),
                 Work::Follow | Work::Install { .. } | Work::Lead { .. } => is_clear = false,
                 Work::TakeSnapshot { .. } => {}
             }
@@ -198,12 +228,11 @@ impl<M: StateMachine> Applier<M> {
         };
         let mut urgent = take_selected(later, &mut overtakes);
         urgent.extend(environment.applier().take_selected(&mut overtakes));
-        for work in urgent {
-            let Work::Request(request) = work else { unreachable!("only requests overtake") };
-            let handled = self.machine.handle(environment.machine_context(), request);
-            handled.map_err(E::machine_failed)?;
-        }
-        Ok(is_clear)
+        let requests = urgent.into_iter().map(|work| match work {
+            Work::Request(request) => request,
+            _ => unreachable!("only requests overtake"),
+        });
+        (requests.collect(), is_clear)
     }
 
     /// Durably replaces the state with a snapshot and continues from there.

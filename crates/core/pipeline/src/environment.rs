@@ -57,6 +57,12 @@ pub trait Environment {
         true
     }
 
+    /// Whether applying this entry can take seconds. Even the only voter does not apply it inline,
+    /// because its timers and the clients of that thread would wait.
+    fn may_take_long(&self, _entry: &Entry) -> bool {
+        false
+    }
+
     /// Carries out the effect. Must not block, because that would delay all other work of this
     /// member.
     ///

@@ -301,12 +301,15 @@ impl<M: StateMachine> Orderer<M> {
 
     /// Whether the node can wait until all work for the state machine is done.
     fn may_apply_inline<E: Environment<Machine = M>>(&self, environment: &E) -> bool {
+        let is_alone = self.node.conf_state().voters.len() <= 1;
         let is_brief = |work: &apply::Work<M::Request>| match work {
+            apply::Work::Entries(entries) if is_alone => {
+                !entries.iter().any(|one| environment.may_take_long(one))
+            }
             apply::Work::Entries(entries) => entries.iter().all(|one| environment.is_brief(one)),
             _ => true,
         };
-        apply::Work::is_short(&self.state_work)
-            && (self.node.conf_state().voters.len() <= 1 || self.state_work.iter().all(is_brief))
+        apply::Work::is_short(&self.state_work) && self.state_work.iter().all(is_brief)
     }
 
     /// Applies entries inline, or adds the work to the queue, as `write_log` does for the log.

@@ -62,6 +62,22 @@ pub trait StateMachine {
         verdicts: &mut Verdicts,
     ) -> Result<Self::Group, Self::Error>;
 
+    /// Like [`apply`](Self::apply). During an entry that takes long, the machine may call
+    /// `take_urgent`, and must then handle the [urgent](Self::is_urgent) requests that it returns.
+    ///
+    /// # Errors
+    ///
+    /// When the member must stop.
+    fn apply_with_urgent(
+        &mut self,
+        context: &Self::Context,
+        entries: &[Entry],
+        verdicts: &mut Verdicts,
+        _take_urgent: &mut dyn FnMut() -> Vec<Self::Request>,
+    ) -> Result<Self::Group, Self::Error> {
+        self.apply(context, entries, verdicts)
+    }
+
     /// Makes the group's state visible to reads, and then answers its commands.
     ///
     /// # Errors
@@ -112,6 +128,13 @@ pub trait StateMachine {
     /// entry. This must be quick, because it is called for all waiting entries before each group.
     #[must_use]
     fn can_be_overtaken(_entry: &Entry) -> bool {
+        false
+    }
+
+    /// Whether this urgent request has the same response before and after an entry that not all of
+    /// them [can overtake](Self::can_be_overtaken). It is called only during long entries.
+    #[must_use]
+    fn can_overtake(_request: &Self::Request, _entry: &Entry) -> bool {
         false
     }
 

@@ -149,18 +149,41 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         self.machine.published().floor()
     }
 
-    /// A group ends when it takes too much memory, and at a mark, because upkeep needs the state
-    /// directly after that entry.
     fn apply(
         &mut self,
         context: &Self::Context,
         entries: &[Entry],
         verdicts: &mut Verdicts,
     ) -> Result<Unpublished, S> {
+        self.apply_with_urgent(context, entries, verdicts, &mut Vec::new)
+    }
+
+    /// A group ends when it takes too much memory, and at a mark, because upkeep needs the state
+    /// directly after that entry.
+    fn apply_with_urgent(
+        &mut self,
+        context: &Self::Context,
+        entries: &[Entry],
+        verdicts: &mut Verdicts,
+        take_urgent: &mut dyn FnMut() -> Vec<Request>,
+    ) -> Result<Unpublished, S> {
         let marked = entries.iter().position(|entry| Mark::of(entry).is_some());
         let entries = marked.map_or(entries, |place| &entries[..=place]);
         let (began, former) = (context.time(), ClusterFacts::of(self.machine.published()));
-        let applied = self.machine.apply_group(began, entries, &|id| context.awaits_answer(id))?;
+        let (is_awaited, mut failure) = (&|id| context.awaits_answer(id), None);
+        let applied = self.machine.apply_group_renewing(began, entries, is_awaited, |renew| {
+            for request in take_urgent() {
+                let Request::KeepAlive { ticket, id } = request else {
+                    unreachable!("only keep-alives are urgent")
+                };
+                let renewal = renew(context.time(), id);
+                if let Err(reason) = respond_or_hold(context, &mut self.held, (ticket, id), renewal)
+                {
+                    failure = Some(reason);
+                }
+            }
+        })?;
+        failure.map_or(Ok(()), Err)?;
         let last = applied.published.applied.index;
         let entries = &entries[..entries.partition_point(|entry| entry.index <= last)];
         let ended = context.time();
@@ -255,6 +278,16 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
     fn can_be_overtaken(entry: &Entry) -> bool {
         use RoutineWrite::{Delete, Put, Txn};
         matches!(RoutineWrite::of(entry), Some(Put | Delete | Txn))
+    }
+
+    /// Grants and revocations concern only their own lease.
+    fn can_overtake(request: &Request, entry: &Entry) -> bool {
+        let Request::KeepAlive { id, .. } = request else { return false };
+        RoutineWrite::of(entry) == Some(RoutineWrite::Lease)
+            && state::decode(entry.data.clone()).is_ok_and(|command| {
+                command.lease_grant.is_none_or(|grant| grant.id != id.0)
+                    && command.lease_revoke.is_none_or(|revoke| revoke.id != id.0)
+            })
     }
 
     /// Only the leader's lease deadlines count.
@@ -465,7 +498,6 @@ impl<S> EtcdMachine<S> {
         reads.into_iter().try_for_each(|read| context.carry_out(Effect::ReadChanges(read)))
     }
 
-    /// Answers a keep-alive, or holds it until a command about its lease is applied.
     fn renew(
         &mut self,
         context: &dyn Context<S>,
@@ -473,12 +505,7 @@ impl<S> EtcdMachine<S> {
         ticket: Ticket,
         id: LeaseId,
     ) -> Result<(), S> {
-        let renewal = self.machine.keep_alive(now, id);
-        if matches!(renewal, Renewal::Expired | Renewal::NeedsCheckpoint) {
-            self.held.push((ticket, id));
-            return Ok(());
-        }
-        context.carry_out(Effect::Answer { ticket, answer: Answer::Renewal(renewal) })
+        respond_or_hold(context, &mut self.held, (ticket, id), self.machine.keep_alive(now, id))
     }
 
     /// Tries held keep-alives again, because their commands may be applied or this member may not
@@ -521,6 +548,20 @@ impl Records for PinnedExport {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         self.records.next()
     }
+}
+
+/// Responds to a keep-alive, or holds it until a command about its lease is applied.
+fn respond_or_hold<S>(
+    context: &dyn Context<S>,
+    held: &mut Vec<(Ticket, LeaseId)>,
+    (ticket, id): (Ticket, LeaseId),
+    renewal: Renewal,
+) -> Result<(), S> {
+    if matches!(renewal, Renewal::Expired | Renewal::NeedsCheckpoint) {
+        held.push((ticket, id));
+        return Ok(());
+    }
+    context.carry_out(Effect::Answer { ticket, answer: Answer::Renewal(renewal) })
 }
 
 fn verdict(is_accepted: bool) -> Verdict {

@@ -215,7 +215,7 @@ fn etcds_machine_passes_the_suite() {
 }
 
 #[test]
-fn only_the_snapshot_of_an_open_state_keeps_that_state_for_the_context() {
+fn a_snapshot_keeps_its_state_for_the_context() {
     let mut member = InMemory::create();
     let machine = member.open();
     let version = Version { major: 3, minor: 6, patch: 0 };
@@ -412,6 +412,29 @@ fn a_keep_alive_overtakes_puts_and_other_requests() {
 fn a_keep_alive_that_arrives_during_a_batch_waits_for_one_group() {
     let found = renewal_among(vec![puts(2..=100)], vec![puts(101..=102), keep_alive()], 1);
     assert_eq!(found, (Renewal::Renewed { ttl_s: 60 }, 33));
+}
+
+#[test]
+fn a_keep_alive_is_answered_during_a_large_deletion_unless_its_own_lease_ends_next() {
+    // So many long keys are deleted in several pieces.
+    let put = |index: u64| {
+        let key = format!("a{index:020000}").into();
+        let put = Some(PutRequest { key, ..PutRequest::default() });
+        entries(index..=index, &Command { put, ..Command::default() })
+    };
+    let mut deletion = Command::default();
+    let range = deletion.delete_range.get_or_insert_default();
+    (range.key, range.range_end) = ("a".into(), "b".into());
+    for (id, expected) in [(8, (Renewal::Renewed { ttl_s: 60 }, 200)), (7, (Renewal::Unknown, 202))]
+    {
+        let revoke =
+            Command { lease_revoke: Some(LeaseRevokeRequest { id }), ..Command::default() };
+        let mut batch = Vec::from_iter((2..=200).map(put));
+        batch.push(Work::Request(Request::Leases { ticket: Ticket(2) }));
+        batch.push(entries(201..=201, &deletion));
+        let queued = vec![entries(202..=202, &revoke), keep_alive()];
+        assert_eq!(renewal_among(batch, queued, 0), expected);
+    }
 }
 
 #[test]

@@ -65,6 +65,9 @@ impl Work<'_> {
         self.mark_applied(
             &[&self.group.changes().to_be_bytes()[..], &rest.encode_to_vec()].concat(),
         );
+        if let Some(after_piece) = &mut self.after_piece {
+            after_piece(self.lessor);
+        }
         self.group.write_piece(self.backend)
     }
 

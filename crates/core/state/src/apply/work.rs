@@ -37,6 +37,8 @@ pub(crate) struct Work<'a> {
     pub(crate) answered_bytes: usize,
     pub(crate) attached: &'a Attached,
     pub(crate) lessor: &'a mut Lessor,
+    /// Called after each piece of a large command.
+    pub(crate) after_piece: Option<&'a mut dyn FnMut(&mut Lessor)>,
     pub(crate) config: &'a Config,
     pub(crate) now: Time,
     pub(crate) members: Arc<Members>,

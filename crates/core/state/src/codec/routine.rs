@@ -1,5 +1,6 @@
 //! Recognizes the most frequent commands without decoding them.
 
+use prost::encoding::{WireType, decode_key, decode_varint};
 use units::{Entry, EntryKind};
 
 /// The low bits of the key of a field that contains a message.
@@ -35,6 +36,42 @@ impl RoutineWrite {
             _ => None,
         }
     }
+
+    /// Whether the entry revokes a lease, deletes a range, or has a nested transaction.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn may_delete_many(entry: &Entry) -> bool {
+        Self::of(entry).is_some_and(|kind| kind != Self::Put && deletes_many(&entry.data))
+    }
+}
+
+fn deletes_many(command: &[u8]) -> bool {
+    // Field 2 of a deletion is `range_end`.
+    let is_range = |deletion: &[u8]| fields(deletion).any(|(number, _)| number == 2);
+    match fields(command).next() {
+        Some((5, deletion)) => is_range(deletion),
+        Some((6, txn)) => {
+            // Field 1 has the comparisons. Operation 3 is a deletion, and 4 a transaction.
+            let branches = fields(txn).filter(|(number, _)| *number != 1);
+            let mut operations = branches.flat_map(|(_, operation)| fields(operation));
+            operations.any(|(number, request)| number == 4 || number == 3 && is_range(request))
+        }
+        other => matches!(other, Some((9, _))),
+    }
+}
+
+/// The leading fields of a message that contain bytes or messages, with their numbers.
+fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    core::iter::from_fn(move || {
+        // Decoding at the end would allocate an error.
+        message.first()?;
+        let (number, WireType::LengthDelimited) = decode_key(&mut message).ok()? else {
+            return None;
+        };
+        let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+        Some((number, message.split_off(..length)?))
+    })
 }
 
 #[cfg(test)]
@@ -49,6 +86,20 @@ mod tests {
         command.header.get_or_insert_default().id = 7;
         set(&mut command);
         RoutineWrite::of(&Entry { kind, term: Term(1), index: Index(1), data: encode(&command) })
+    }
+
+    #[test]
+    fn range_deletions_are_found_alone_and_in_transactions() {
+        use proto::etcdserverpb::{DeleteRangeRequest, RequestOp, request_op::Request};
+        for (range_end, expected) in [("", false), ("b", true)] {
+            let (key, range_end) = ("a".into(), range_end.into());
+            let deletion = DeleteRangeRequest { key, range_end, prev_kv: true };
+            let (mut alone, mut txn) = (Command::default(), Command::default());
+            alone.delete_range = Some(deletion.clone());
+            let request = Some(Request::RequestDeleteRange(deletion));
+            txn.txn.get_or_insert_default().failure.push(RequestOp { request });
+            assert_eq!([alone, txn].map(|command| deletes_many(&encode(&command))), [expected; 2]);
+        }
     }
 
     #[test]

@@ -7,10 +7,10 @@ use core::num::NonZeroUsize;
 use core::{fmt, mem};
 
 use backend::{Backend, Fault, View};
-use lease::Lessor;
+use lease::{Lessor, Renewal};
 use mvcc::{Budget, Changes, Compaction, Group, Heads, LargeRevision, Snapshot};
 use proto::etcdserverpb::AlarmType;
-use units::{Entry, Index, Revision, Time, planted};
+use units::{Entry, Index, LeaseId, Revision, Time, planted};
 
 use crate::Command;
 use crate::apply::entries::{IfIncompatible, Results};
@@ -161,7 +161,7 @@ impl Machine {
         if !unfinished.is_empty() {
             let Unfinished { changes, rest } = Unfinished::read(unfinished)?;
             let group = Group::resume(&machine.published.snapshot, changes);
-            machine.run_group(Time::ZERO, group, |work| {
+            machine.run_group(Time::ZERO, group, None, |work| {
                 check(raised_by(&rest), config.level)?;
                 work.finish_command(&rest)?;
                 Ok(Some(Results::default()))
@@ -195,7 +195,7 @@ impl Machine {
     /// A [`Halt`], also at an entry that would take a member out of service.
     pub fn apply(&mut self, now: Time, entries: &[Entry]) -> Result<Applied, Halt> {
         loop {
-            let applied = self.apply_some(now, entries, &|_| false, IfIncompatible::Halt)?;
+            let applied = self.apply_some(now, entries, &|_| false, IfIncompatible::Halt, None)?;
             if entries.last().is_none_or(|last| last.index <= applied.published.applied.index) {
                 return Ok(applied);
             }
@@ -216,7 +216,25 @@ impl Machine {
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
     ) -> Result<Applied, Halt> {
-        self.apply_some(now, entries, is_awaited, IfIncompatible::LeaveService)
+        self.apply_some(now, entries, is_awaited, IfIncompatible::LeaveService, None)
+    }
+
+    /// Like [`apply_group`](Self::apply_group). During a large command, it calls `keep_alive`
+    /// regularly, with a function that works like [`Machine::keep_alive`].
+    ///
+    /// # Errors
+    ///
+    /// A [`Halt`]: the member must stop.
+    #[doc(hidden)]
+    pub fn apply_group_renewing(
+        &mut self,
+        now: Time,
+        entries: &[Entry],
+        is_awaited: &dyn Fn(u64) -> bool,
+        mut keep_alive: impl FnMut(&mut dyn FnMut(Time, LeaseId) -> Renewal),
+    ) -> Result<Applied, Halt> {
+        let renew = &mut |lessor: &mut Lessor| keep_alive(&mut |now, id| lessor.renew(now, id));
+        self.apply_some(now, entries, is_awaited, IfIncompatible::LeaveService, Some(renew))
     }
 
     /// Takes the state out of service, unless its cluster is closed.
@@ -226,7 +244,7 @@ impl Machine {
     /// A [`Halt`]: the member must stop.
     pub fn leave_service(&mut self, now: Time, why: String) -> Result<(), Halt> {
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        let left = self.run_group(now, group, |work| {
+        let left = self.run_group(now, group, None, |work| {
             work.leave_service(why);
             Ok(Some(Results::default()))
         });
@@ -244,7 +262,7 @@ impl Machine {
             return Ok(());
         }
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        self.run_group(now, group, |work| {
+        self.run_group(now, group, None, |work| {
             work.open_for_founder(version)?;
             Ok(Some(Results::default()))
         })?;
@@ -258,11 +276,12 @@ impl Machine {
         entries: &[Entry],
         is_awaited: &dyn Fn(u64) -> bool,
         if_incompatible: IfIncompatible,
+        after_piece: Option<&mut dyn FnMut(&mut Lessor)>,
     ) -> Result<Applied, Halt> {
         let applied = self.published.applied.index;
         let fresh = &entries[entries.partition_point(|entry| entry.index <= applied)..];
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
-        self.run_group(now, group, |work| {
+        self.run_group(now, group, after_piece, |work| {
             (!fresh.is_empty())
                 .then(|| work.entries(fresh, is_awaited, if_incompatible))
                 .transpose()
@@ -275,9 +294,11 @@ impl Machine {
         &mut self,
         now: Time,
         group: Group,
+        after_piece: Option<&mut dyn FnMut(&mut Lessor)>,
         run: impl FnOnce(&mut Work<'_>) -> Result<Option<Results>, Halt>,
     ) -> Result<Applied, Halt> {
         let mut work = Work::new(self, group, now);
+        work.after_piece = after_piece.map(|hook| hook as _);
         let results = run(&mut work)?;
         let proposals = work.proposals();
         work.mark_applied(&[]);
@@ -416,6 +437,7 @@ impl<'a> Work<'a> {
             answered_bytes: 0,
             attached: &former.attached,
             lessor,
+            after_piece: None,
             config,
             now,
             members: former.members.clone(),

@@ -141,6 +141,10 @@ impl Environment for Effects {
         is_plain_put(entry)
     }
 
+    fn may_take_long(&self, entry: &Entry) -> bool {
+        RoutineWrite::may_delete_many(entry)
+    }
+
     fn perform(&self, effect: Effect<'_>) -> Result<(), StopReason> {
         if let Some(event) = upkeep_event(&effect) {
             self.notify_upkeep(event);
