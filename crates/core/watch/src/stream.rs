@@ -67,6 +67,11 @@ impl Stream {
         self.responses < RESPONSES_MAX && self.bytes < BYTES_MAX
     }
 
+    /// Whether etcd, which limits only the number of responses, would have room.
+    pub(crate) fn has_few_responses(&self) -> bool {
+        self.responses < RESPONSES_MAX
+    }
+
     /// Whether there is room for events. Without it, a response is in the queue, so the hub will
     /// learn when to check again.
     pub(crate) fn has_room_for_events(&self, all: QueuedBytes) -> bool {
