@@ -137,7 +137,7 @@ fn a_backup_that_does_not_fit_on_the_data_disk_uses_the_spill_directory() {
     let wal_dir = format!("--wal-dir={}", a.folder.path().join("wal").display());
     a.init(&[&format!("--data-dir={}", disk.path().display()), "--", &wal_dir]);
     let etcdctl = a.etcdctl();
-    for _ in 0..50 {
+    for _ in 0..80 {
         etcdctl.run_with_input(&["put", "key"], &"x".repeat(1 << 20));
     }
     etcdctl.run(&["config", "set", &format!("backup-target={target}"), "backup-interval=1s"]);
