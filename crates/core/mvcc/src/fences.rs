@@ -325,7 +325,7 @@ impl Fences {
     }
 
     /// Merges a block into the previous one, if both together are small. This happens only within a
-    /// chunk, so at most one small block is left for each chunk.
+    /// chunk, and only if both blocks have living keys or neither has.
     fn merge(&mut self, at: (usize, usize)) {
         let chunk = &self.chunks[at.0];
         if at.1 == 0 {

@@ -147,8 +147,8 @@ impl StoredEvents {
     }
 }
 
-/// Snapshots with revisions whose events were never in memory. They protect watchers that were live
-/// from a compaction that follows immediately. Watchers and responses refer to them weakly.
+/// Snapshots that protect watchers from a compaction, if they fell behind only because their events
+/// were too large for memory. Watchers and responses refer to them weakly.
 #[derive(Debug, Default)]
 pub(crate) struct KeptSnapshots(VecDeque<(Time, Arc<Snapshot>)>);
 

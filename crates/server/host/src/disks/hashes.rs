@@ -2,7 +2,7 @@
 //!
 //! A compaction drops versions that a hash of its revision covers. The same question would get
 //! another answer afterwards, and members that compact at different times would seem to differ. As
-//! in etcd, each compaction therefore leaves the hash of the keyspace as it was before.
+//! in etcd, a compaction therefore leaves the hash of the keyspace as it was before.
 //! The member answers with it until the process ends.
 //!
 //! That hash reads the whole store. A large store gets one only if some voter may compare it.
@@ -27,7 +27,7 @@ use crate::peers::Peers;
 use crate::policy::ClusterPolicy;
 use crate::shutdown::{Shutdown, catch_panic};
 
-/// A store up to this size is hashed in any case. That takes some ten milliseconds, and clients
+/// A store up to this size is hashed in any case. That costs little, and clients
 /// that ask for the hash of a compacted revision get etcd's response.
 const ALWAYS_HASHED_BYTES: u64 = 16 << 20;
 
@@ -187,8 +187,8 @@ impl CompactionHashes {
         true
     }
 
-    /// Whether a compaction of this state needs a hash. Any voter can become leader, whose flags
-    /// decide about the check. etcd and older releases do not report theirs.
+    /// Whether a compaction of this state needs a hash. The leader's flags enable the check, and
+    /// any voter can become the leader. A voter whose flags are unknown counts as checking.
     fn is_needed(&self, state: &Published) -> impl Future<Output = bool> + use<> {
         let is_certain = self.checks.compactions.is_some()
             || state.size() <= ALWAYS_HASHED_BYTES
