@@ -9,6 +9,11 @@ use units::{Index, Position};
 /// carries them in the default interval, and would otherwise fill up with copies of the probe.
 const PROBE_BYTES_PER_HEARTBEAT: usize = 64 << 10;
 
+/// The window with which replication begins. It grows by a quarter of the acknowledged bytes.
+/// Encoding a whole window for a peer that returns would delay writes by tens of milliseconds, and
+/// on a slow link it would crowd out the connections that the peer is still opening.
+const FIRST_WINDOW_BYTES: usize = 2 << 20;
+
 /// The leader's view of a peer's log (nextIndex and matchIndex in §3.5).
 ///
 /// # Invariants
@@ -248,14 +253,16 @@ pub(crate) struct Inflight {
     /// The last index and the bytes of each message.
     messages: VecDeque<(Index, usize)>,
     bytes: usize,
+    acknowledged_bytes: usize,
 }
 
 impl Inflight {
     /// Whether to send no more entries for now. One message is always allowed.
     pub(crate) fn is_full(&self, limits: &Limits) -> bool {
+        let window_bytes = FIRST_WINDOW_BYTES + self.acknowledged_bytes / 4;
         !self.messages.is_empty()
             && (self.messages.len() >= limits.inflight_messages_max
-                || self.bytes >= limits.inflight_bytes_max)
+                || self.bytes >= limits.inflight_bytes_max.min(window_bytes))
     }
 
     fn add(&mut self, last: Index, bytes: usize) {
@@ -267,6 +274,7 @@ impl Inflight {
         while self.messages.front().is_some_and(|(last, _)| *last <= matched) {
             let (_, bytes) = self.messages.pop_front().expect("the loop has checked the front");
             self.bytes -= bytes;
+            self.acknowledged_bytes = self.acknowledged_bytes.saturating_add(bytes);
         }
     }
 }
@@ -289,6 +297,27 @@ mod tests {
             });
             assert_eq!(heartbeats, Some(expected));
         }
+    }
+
+    #[test]
+    fn the_window_grows_with_acknowledgements_up_to_its_limit() {
+        let limits = Limits {
+            message_bytes_max: 1 << 20,
+            inflight_messages_max: 100,
+            inflight_bytes_max: 8 << 20,
+            uncommitted_bytes_max: 0,
+            cached_bytes_max: 0,
+            apply_bytes_max: 0,
+        };
+        let mut peer = Progress::new(Index(2), true);
+        let messages: [usize; 9] = core::array::from_fn(|_| {
+            peer.accepted(peer.next.previous(), Index(0));
+            while !peer.inflight.is_full(&limits) {
+                peer.sent(1, limits.message_bytes_max, Index(1));
+            }
+            peer.inflight.messages.len()
+        });
+        assert_eq!(messages, [2, 3, 4, 5, 6, 7, 8, 8, 8]);
     }
 
     #[test]

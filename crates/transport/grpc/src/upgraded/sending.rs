@@ -19,11 +19,11 @@ use futures_util::{FutureExt, StreamExt, TryFutureExt, future};
 use hyper::client::conn::http1;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use links::Outgoing;
+use links::{BATCH_BYTES_MAX, Outgoing};
 use parking_lot::Mutex;
 use tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, WriteHalf};
-use tokio::task::unconstrained;
+use tokio::task::{unconstrained, yield_now};
 use tokio::time;
 use tonic::codegen::Service;
 use transport::Lane;
@@ -96,12 +96,20 @@ pub(crate) async fn send(
     });
     loop {
         tokio::select! {
-            ended = poll_fn(|context| writer.lock().poll_send(context, usize::MAX)) => return ended,
+            ended = send_in_turns(&writer) => return ended,
             ping = time::timeout(TEST_INTERVAL + TEST_TIMEOUT, pings.read_u8()) => {
                 ping.map_err(|_| timed_out())??;
                 writer.lock().answer_ping();
             }
         }
+    }
+}
+
+/// All lanes share one thread, and a peer that catches up must not delay the others' responses.
+async fn send_in_turns(writer: &Mutex<FrameWriter<impl Stream>>) -> io::Result<Infallible> {
+    loop {
+        poll_fn(|context| writer.lock().poll_send(context, BATCH_BYTES_MAX)).await?;
+        yield_now().await;
     }
 }
 
@@ -129,21 +137,17 @@ impl<S: Stream> Wake for WriteOnWake<S> {
         let context = &mut Context::from_waker(&self.task);
         // The caller may be a busy task, which Tokio would make the lane wait for.
         let mut sending = unconstrained(poll_fn(|task| writer.poll_send(task, INLINE_BYTES_MAX)));
-        if let Poll::Ready(Err(error)) = sending.poll_unpin(context) {
-            writer.error = Some(error);
+        if let Poll::Ready(sent) = sending.poll_unpin(context) {
+            writer.error = sent.err();
             self.task.wake_by_ref();
         }
     }
 }
 
 impl<S: Stream> FrameWriter<S> {
-    /// Writes batches until the queue is empty or the socket is full. Wakes the task for those
-    /// beyond `bytes_max`.
-    fn poll_send(
-        &mut self,
-        task: &mut Context<'_>,
-        bytes_max: usize,
-    ) -> Poll<io::Result<Infallible>> {
+    /// Writes batches until the queue is empty or the socket is full. Is ready once it has taken
+    /// more than `bytes_max`, and must then be called again.
+    fn poll_send(&mut self, task: &mut Context<'_>, bytes_max: usize) -> Poll<io::Result<()>> {
         self.error.take().map_or(Ok(()), Err)?;
         let mut bytes = 0;
         while bytes <= bytes_max {
@@ -153,8 +157,7 @@ impl<S: Stream> FrameWriter<S> {
             bytes += batch.iter().map(Bytes::len).sum::<usize>();
             self.encode(batch)?;
         }
-        task.waker().wake_by_ref();
-        Poll::Pending
+        Poll::Ready(Ok(()))
     }
 
     fn encode(&mut self, batch: Vec<Bytes>) -> io::Result<()> {
