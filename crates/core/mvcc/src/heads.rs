@@ -8,20 +8,23 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::tables::Head;
 
-/// The most buckets, a power of two. They are few in tests, so that evictions are common there.
+/// The usual buckets, a power of two. They are few in tests, so that evictions are common there.
 const BUCKETS: usize = if cfg!(test) { 2 } else { 32 << 10 };
+
+/// The buckets for about ten million keys.
+const BUCKETS_MAX: usize = 64 * BUCKETS;
 
 /// Heads in a bucket: few enough for a linear search. When the cache is half full, about one key in
 /// a hundred is evicted because its bucket is full.
 const BUCKET_HEADS_MAX: usize = if cfg!(test) { 3 } else { 6 };
 
-/// The length of the longest key that is cached. With the two constants above it bounds the cache
+/// The length of the longest key that is cached. With the usual buckets, it bounds the cache
 /// to 46 MiB. With keys of 40 bytes the cache takes up to 22 MiB and holds the last 150,000 keys
 /// written, about as many as a large cluster has. Reading a head from the engine costs as much as
 /// everything else that applying a put does.
 const REMEMBERED_KEY_BYTES_MAX: usize = if cfg!(test) { 3 } else { 160 };
 
-/// The memory of a full bucket with the longest keys: those 46 MiB, divided by the most buckets.
+/// The memory of a full bucket with the longest keys: those 46 MiB, divided by the usual buckets.
 const BUCKET_BYTES_MAX: usize = 1472;
 
 /// The heads of the keys that were written last, so that a write does not have to read them from
@@ -37,12 +40,18 @@ const BUCKET_BYTES_MAX: usize = 1472;
 ///
 /// - The cached head of a key is the one that the engine holds once the group's batch is written.
 /// - Only keys that have a head are cached. For any other key the engine must be asked.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Heads {
     /// Empty until the first head is noted.
     buckets: Vec<Vec<Known>>,
-    /// How often the number of buckets is halved.
-    halvings: u32,
+    /// The number of buckets, less one.
+    mask: usize,
+}
+
+impl Default for Heads {
+    fn default() -> Self {
+        Self { buckets: Vec::new(), mask: BUCKETS - 1 }
+    }
 }
 
 #[derive(Debug)]
@@ -63,8 +72,8 @@ impl Heads {
     /// An empty cache that takes at most about this much memory.
     #[must_use]
     pub fn within(bytes_max: usize) -> Self {
-        let buckets = (bytes_max / BUCKET_BYTES_MAX).clamp(1, BUCKETS);
-        Self { buckets: Vec::new(), halvings: BUCKETS.ilog2() - buckets.ilog2() }
+        let buckets = (bytes_max / BUCKET_BYTES_MAX).clamp(1, BUCKETS_MAX);
+        Self { buckets: Vec::new(), mask: (1 << buckets.ilog2()) - 1 }
     }
 
     /// The key's head, if it is cached.
@@ -92,7 +101,7 @@ impl Heads {
             return;
         }
         if self.buckets.is_empty() {
-            self.buckets.resize_with(BUCKETS >> self.halvings, Vec::new);
+            self.buckets.resize_with(self.mask + 1, Vec::new);
         }
         let (bucket, tag) = self.place(key);
         let bucket = &mut self.buckets[bucket];
@@ -138,7 +147,7 @@ impl Heads {
     /// The key's bucket, and its tag there.
     fn place(&self, key: &[u8]) -> (usize, u32) {
         let tag = (xxh3_64(key) >> 32) as u32;
-        (tag as usize & ((BUCKETS - 1) >> self.halvings), tag)
+        (tag as usize & self.mask, tag)
     }
 }
 

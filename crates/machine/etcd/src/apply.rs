@@ -31,7 +31,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// `S` is the reason why a member must stop.
 pub struct EtcdMachine<S> {
     machine: Machine,
-    cache_bytes_max: usize,
+    cache_bytes_max: Option<usize>,
     hub: Hub,
     /// The latest term in which this member was the leader.
     term: Term,
@@ -77,7 +77,7 @@ impl<S> EtcdMachine<S> {
     pub fn new(machine: Machine, hub: Hub, compaction_budget: Budget) -> Self {
         Self {
             machine,
-            cache_bytes_max: usize::MAX,
+            cache_bytes_max: None,
             hub,
             term: Term(0),
             held: Vec::new(),
@@ -96,7 +96,7 @@ impl<S> EtcdMachine<S> {
     #[must_use]
     pub fn with_cache_bytes_max(mut self, cache_bytes_max: usize) -> Self {
         self.machine.limit_cache(cache_bytes_max);
-        Self { cache_bytes_max, ..self }
+        Self { cache_bytes_max: Some(cache_bytes_max), ..self }
     }
 
     /// Lets the member's scheduler decide when the steps of a compaction run.
@@ -225,7 +225,9 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         records: &mut dyn Records,
     ) -> Result<Unpublished, S> {
         self.machine = context.install(records)?;
-        self.machine.limit_cache(self.cache_bytes_max);
+        if let Some(bytes) = self.cache_bytes_max {
+            self.machine.limit_cache(bytes);
+        }
         Ok(Unpublished { entries: None })
     }
 
@@ -454,7 +456,9 @@ impl<S> EtcdMachine<S> {
             Err(error) => return Ok(Err(error)),
         };
         machine.continue_term_of(context.time(), &self.machine);
-        machine.limit_cache(self.cache_bytes_max);
+        if let Some(bytes) = self.cache_bytes_max {
+            machine.limit_cache(bytes);
+        }
         let published = Arc::clone(machine.published());
         self.machine = machine;
         self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::purpose::{Exhausted, Purpose};
-use crate::shares::{PROGRAM_BYTES, Shares};
+use crate::shares::{FULL_CACHES_LIMIT, PROGRAM_BYTES, Shares, USUAL_CACHES_LIMIT};
 
 /// Grants up to this size may use the reserve. Nearly all requests and answers are smaller.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -102,10 +102,22 @@ impl Memory {
     /// A budget for a process that may briefly have more than its limit, up to the ceiling.
     #[must_use]
     pub fn with_ceiling(limit: u64, ceiling: u64) -> Self {
+        Self::with_shares(limit, ceiling, Shares::of(limit, FULL_CACHES_LIMIT))
+    }
+
+    /// Like [`with_ceiling`](Self::with_ceiling), for memory that other processes may need too. The
+    /// caches do not grow with the limit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_usual_caches(limit: u64, ceiling: u64) -> Self {
+        Self::with_shares(limit, ceiling, Shares::of(limit, USUAL_CACHES_LIMIT))
+    }
+
+    fn with_shares(limit: u64, ceiling: u64, shares: Shares) -> Self {
         Self(Arc::new(Ledger {
             limit,
             ceiling,
-            shares: Shares::of(limit),
+            shares,
             pools: Default::default(),
             purposes: Default::default(),
             refusals: Default::default(),
@@ -121,7 +133,7 @@ impl Memory {
     /// A budget that only counts.
     #[must_use]
     pub fn unlimited() -> Self {
-        Self::new(u64::MAX)
+        Self::with_usual_caches(u64::MAX, u64::MAX)
     }
 
     /// The limit, in bytes.

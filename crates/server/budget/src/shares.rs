@@ -1,6 +1,6 @@
 //! Divides a member's limit.
 
-/// The lowest limit that has room for full caches, and for a few requests of the largest default
+/// The lowest limit that has room for all caches, and for a few requests of the largest default
 /// size. With a lower one, all shares shrink in proportion.
 pub const LIMIT_BYTES_MIN: u64 = 256 << 20;
 
@@ -10,11 +10,16 @@ const SHRUNK_BYTES_MIN: u64 = 64 << 20;
 /// The program's code, its threads, and its small structures.
 pub(crate) const PROGRAM_BYTES: usize = 24 << 20;
 
-/// The largest size of the cache of heads in `mvcc`.
+/// The usual size of the cache of heads in `mvcc`. It can only be doubled or halved.
 const HEADS_BYTES: usize = 46 << 20;
 
-/// The parts of a member's limit, in bytes. A cache uses its share, or its usual size if that is
-/// smaller.
+/// The limit at which the caches have their usual sizes.
+pub(crate) const USUAL_CACHES_LIMIT: u64 = 768 << 20;
+
+/// The limit at which the caches stop growing. They then hold the heads of ten million keys.
+pub(crate) const FULL_CACHES_LIMIT: u64 = 64 * USUAL_CACHES_LIMIT;
+
+/// The parts of a member's limit, in bytes.
 ///
 /// A fifth of the limit belongs to no share. The allocator needs it, because it keeps freed memory
 /// for a second.
@@ -37,15 +42,18 @@ pub struct Shares {
 }
 
 impl Shares {
-    pub(crate) fn of(limit: u64) -> Self {
+    /// The caches grow with the limit until that reaches `caches_limit`.
+    pub(crate) fn of(limit: u64, caches_limit: u64) -> Self {
         // Sums of shares and grants must not overflow.
         let limit = usize::try_from(limit.max(SHRUNK_BYTES_MIN)).unwrap_or(usize::MAX);
         let limit = limit.min(usize::MAX / 4);
         let share = |divisor: usize, usual_mib: usize| (limit / divisor).min(usual_mib << 20);
-        let (engine_cache, memtables) = (share(12, 128), share(8, 128));
+        let for_caches = caches_limit.min(limit as u64);
+        let (engine_cache, memtables) = (for_caches as usize / 12, share(8, 128));
         let full_mib = (LIMIT_BYTES_MIN >> 20) as usize;
         let shrunk = |bytes: usize| bytes / full_mib * full_mib.min(limit >> 20);
-        let (heads, watch_ring, log) = (shrunk(HEADS_BYTES), share(64, 16), share(8, 512));
+        let heads = shrunk(HEADS_BYTES) << (for_caches / USUAL_CACHES_LIMIT).max(1).ilog2();
+        let (watch_ring, log) = (share(64, 16), share(8, 512));
         let fixed = shrunk(PROGRAM_BYTES) + engine_cache + memtables + heads + watch_ring + log;
         Self { engine_cache, memtables, heads, watch_ring, log, work: limit / 5 * 4 - fixed }
     }
@@ -56,12 +64,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_limit_leaves_room_for_work_and_a_large_one_does_not_enlarge_caches() {
-        assert!(Shares::of(LIMIT_BYTES_MIN).work > 40 << 20);
-        assert!((16 << 20..18 << 20).contains(&Shares::of(96 << 20).work));
-        assert_eq!(Shares::of(0), Shares::of(SHRUNK_BYTES_MIN));
-        assert!(Shares::of(512 << 20).work > 160 << 20);
-        let (large, unlimited) = (Shares::of(8 << 30), Shares::of(u64::MAX));
-        assert_eq!(Shares { work: 0, ..large }, Shares { work: 0, ..unlimited });
+    fn a_small_limit_leaves_room_for_work() {
+        let of = |limit: u64| Shares::of(limit, FULL_CACHES_LIMIT);
+        assert!(of(LIMIT_BYTES_MIN).work > 40 << 20);
+        assert!((16 << 20..18 << 20).contains(&of(96 << 20).work));
+        assert_eq!(of(0), of(SHRUNK_BYTES_MIN));
+        assert!(of(512 << 20).work > 160 << 20);
+    }
+
+    #[test]
+    fn caches_grow_up_to_their_limit() {
+        let mib = |shares: Shares| (shares.engine_cache >> 20, shares.heads >> 20);
+        assert_eq!(mib(Shares::of(3 << 30, USUAL_CACHES_LIMIT)), (64, 46));
+        assert_eq!(mib(Shares::of(3 << 30, FULL_CACHES_LIMIT)), (256, 184));
+        assert_eq!(mib(Shares::of(1 << 40, FULL_CACHES_LIMIT)), (4096, 2944));
     }
 }

@@ -22,17 +22,28 @@ pub(crate) fn memory_limit(text: &str) -> Result<Option<u64>, String> {
 /// three quarters of a cgroup's limit. There is no limit if the system does not report its memory.
 /// A single large read may also use the cgroup's last quarter, as it would in etcd.
 pub(crate) fn default_memory() -> Memory {
-    let limit = share(|path| fs::read_to_string(path).ok()).unwrap_or(u64::MAX);
-    Memory::with_ceiling(limit, limit.saturating_add(limit / 3))
+    memory_of(|path| fs::read_to_string(path).ok())
 }
 
-/// The lowest of the shares of the machine, of this process's cgroup, and of those above it.
-fn share(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
-        let row = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-        row.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1 << 10)
-    });
-    let mut limits: Vec<u64> = machine.map(|bytes| bytes / 2).into_iter().collect();
+/// The caches grow only with a cgroup's limit, because other processes need the machine's memory.
+fn memory_of(read: impl Fn(&Path) -> Option<String>) -> Memory {
+    let machine = machine_bytes(&read).map_or(u64::MAX, |bytes| bytes / 2);
+    let cgroup = cgroup_bytes(&read).map_or(u64::MAX, |bytes| bytes / 4 * 3);
+    let limit = machine.min(cgroup);
+    // Kubernetes limits the cgroup of all pods to nearly the whole machine.
+    let create = if cgroup < machine { Memory::with_ceiling } else { Memory::with_usual_caches };
+    create(limit, limit.saturating_add(limit / 3))
+}
+
+fn machine_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let text = read(Path::new("/proc/meminfo"))?;
+    let row = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    row.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1 << 10)
+}
+
+/// The lowest limit of this process's cgroup, and of those above it.
+fn cgroup_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let mut limits = Vec::new();
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let Some((_, line)) = line.split_once(':') else { continue };
         let (root, files, group): (_, &[&str], _) = match line.split_once(':') {
@@ -47,8 +58,7 @@ fn share(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
             let texts =
                 files.iter().filter_map(|file| read(&Path::new(root).join(group).join(file)));
-            let found = texts.filter_map(|text| text.trim().parse::<u64>().ok());
-            limits.extend(found.map(|bytes| bytes / 4 * 3));
+            limits.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
         }
     }
     limits.into_iter().min()
@@ -71,22 +81,26 @@ mod tests {
     fn the_lowest_limit_of_the_machine_and_the_cgroups_counts() {
         let with = |groups: &str| {
             let files = [
-                ("/proc/meminfo", "MemTotal:       8 kB\nMemFree: 1 kB\n"),
+                ("/proc/meminfo", "MemTotal:       8388608 kB\nMemFree: 1 kB\n"),
                 ("/proc/self/cgroup", groups),
                 ("/sys/fs/cgroup/a/b/memory.max", "max\n"),
                 ("/sys/fs/cgroup/a/memory.max", "2000\n"),
+                ("/sys/fs/cgroup/pods/memory.max", "8000000000\n"),
+                ("/sys/fs/cgroup/pods/own/memory.max", "4294967296\n"),
                 ("/sys/fs/cgroup/high/memory.high", "1000\n"),
                 ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
             ];
-            share(|path| {
+            memory_of(|path| {
                 let file = files.iter().find(|(name, _)| Path::new(name) == path);
                 file.map(|(_, text)| (*text).to_owned())
             })
         };
-        assert_eq!(with("0::/\n"), Some(4 << 10));
-        assert_eq!(with("0::/a/b\n"), Some(1_500));
-        assert_eq!(with("5:cpu:/a\n4:memory:/docker/c\n"), Some(2_250));
-        assert_eq!(with("0::/high\n"), Some(750));
-        assert_eq!(share(|_| None), None);
+        assert_eq!(with("0::/\n").limit(), 4 << 30);
+        assert_eq!(with("0::/a/b\n").limit(), 1_500);
+        assert_eq!(with("5:cpu:/a\n4:memory:/docker/c\n").limit(), 2_250);
+        assert_eq!(with("0::/high\n").limit(), 750);
+        assert_eq!(memory_of(|_| None).limit(), u64::MAX);
+        let cache_mib = |groups: &str| with(groups).shares().engine_cache >> 20;
+        assert_eq!(["0::/", "0::/pods", "0::/pods/own"].map(cache_mib), [64, 64, 256]);
     }
 }

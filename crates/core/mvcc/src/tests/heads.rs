@@ -213,5 +213,5 @@ fn a_cache_with_little_memory_keeps_fewer_heads() {
         }
         world.heads.all().count()
     };
-    assert_eq!([Heads::within(0), Heads::within(usize::MAX), Heads::new()].map(cached), [3, 6, 6]);
+    assert_eq!([Heads::within(0), Heads::within(usize::MAX), Heads::new()].map(cached), [3, 12, 6]);
 }

@@ -106,7 +106,7 @@ mod on_disk {
     type Opened = Result<Arc<dyn Backend>, Fault>;
 
     /// An engine with these limits uses its usual options.
-    const UNLIMITED: Sizes = (usize::MAX, usize::MAX);
+    const USUAL: Sizes = (64 << 20, usize::MAX);
 
     pub(super) struct OnDisk {
         for_tools: Sizes,
@@ -115,7 +115,7 @@ mod on_disk {
 
     impl EnginePart for OnDisk {
         fn open(&self, directory: &Path) -> Opened {
-            (self.open)(directory, UNLIMITED)
+            (self.open)(directory, USUAL)
         }
 
         fn open_within(&self, directory: &Path, cache: usize, memtables: usize) -> Opened {
@@ -132,7 +132,7 @@ mod on_disk {
         for_tools: (8 << 20, 32 << 20),
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_lsm::Options::USUAL;
-            options.cache_bytes = options.cache_bytes.min(cache_bytes as u64);
+            options.cache_bytes = cache_bytes as u64;
             // Up to eight memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes as u64 / 8);
             Ok(Arc::new(backend_lsm::LsmBackend::open(directory, options)?))
@@ -141,10 +141,10 @@ mod on_disk {
 
     #[cfg(feature = "backend-fjall")]
     pub(super) const FJALL: OnDisk = OnDisk {
-        for_tools: UNLIMITED,
+        for_tools: USUAL,
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_fjall::Options::USUAL;
-            options.cache_bytes = options.cache_bytes.min(cache_bytes as u64);
+            options.cache_bytes = cache_bytes as u64;
             // Up to four memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes as u64 / 4);
             Ok(Arc::new(backend_fjall::FjallBackend::open(directory, options)?))
@@ -153,22 +153,24 @@ mod on_disk {
 
     #[cfg(feature = "backend-redb")]
     pub(super) const REDB: OnDisk = OnDisk {
-        for_tools: UNLIMITED,
+        for_tools: USUAL,
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_redb::Options::USUAL;
             // This engine keeps unwritten pages in its cache.
-            options.cache_bytes =
-                options.cache_bytes.min(cache_bytes.saturating_add(memtables_bytes));
+            options.cache_bytes = options
+                .cache_bytes
+                .min(cache_bytes.saturating_add(memtables_bytes))
+                .max(cache_bytes);
             Ok(Arc::new(backend_redb::RedbBackend::open(directory, options)?))
         },
     };
 
     #[cfg(feature = "backend-rocksdb")]
     pub(super) const ROCKSDB: OnDisk = OnDisk {
-        for_tools: UNLIMITED,
+        for_tools: USUAL,
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_rocksdb::Options::USUAL;
-            options.cache_bytes = options.cache_bytes.min(cache_bytes);
+            options.cache_bytes = cache_bytes;
             // Up to four memtables are in memory if the disk cannot keep up.
             options.memtable_bytes = options.memtable_bytes.min(memtables_bytes / 4);
             Ok(Arc::new(backend_rocksdb::RocksdbBackend::open(directory, options)?))
@@ -177,7 +179,7 @@ mod on_disk {
 
     #[cfg(feature = "backend-sled")]
     pub(super) const SLED: OnDisk = OnDisk {
-        for_tools: UNLIMITED,
+        for_tools: USUAL,
         open: |directory, (cache_bytes, _)| {
             tracing::warn!("--backend=sled: a power failure can destroy all data of this member");
             let options = backend_sled::Options {
