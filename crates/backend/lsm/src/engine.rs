@@ -75,7 +75,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The options that members use. The operating system caches files too, so this cache only has
+    /// The default options. The operating system caches files too, so this cache only has
     /// to save the decompression of frequently used blocks. After a crash, the content of the
     /// memtables is applied again from the log, so a large memtable makes starts slow.
     pub const USUAL: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
@@ -543,8 +543,12 @@ impl Shared {
     fn flush_forever(&self) {
         while self.awaits(FLUSHER) {
             let asked = std::mem::take(&mut self.work.lock().asked.flush);
-            // The next write returns the fault, if there is one.
-            drop(self.flush());
+            // Since the writer's request, another flush may have replaced the full memtable.
+            let (backlog, _) = self.behind(&self.tree());
+            if asked || backlog > 0 || self.work.lock().no_room[FLUSHER] {
+                // The next write returns the fault, if there is one.
+                drop(self.flush());
+            }
             if asked {
                 self.work.lock().asked.merge = true;
                 self.wake_compactor();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use backend::Fault;
-use home::{ContentDir, is_damage};
+use home::{ContentDir, is_damage, used_bytes};
 use lsm_tree::{Cache, Checksum, DescriptorTable, Table, TableId, TreeId};
 use parking_lot::Mutex;
 
@@ -30,6 +30,8 @@ pub(crate) struct Folder {
     cache: Arc<Cache>,
     descriptors: Arc<DescriptorTable>,
     next: AtomicU64,
+    /// The disk space of all complete files.
+    files_bytes: AtomicU64,
     vacated: Mutex<Vacated>,
     /// Declared last, so that the directory is removed after all files are closed.
     pub(crate) place: ContentDir,
@@ -45,6 +47,8 @@ pub(crate) struct Name {
     is_listed: AtomicBool,
     /// Whether an earlier manifest has listed it.
     is_retired: AtomicBool,
+    /// The disk space of the file, once it is complete.
+    disk_bytes: u64,
     folder: Arc<Folder>,
 }
 
@@ -53,7 +57,16 @@ impl Folder {
         let tree = TREES.fetch_add(1, Ordering::Relaxed);
         let descriptors = Arc::new(DescriptorTable::new(OPEN_MAX));
         let vacated = Mutex::new(Vacated::new(place.path().join("empty-table")));
-        Arc::new(Self { tree, cache, descriptors, next: AtomicU64::new(0), vacated, place })
+        let (next, files_bytes) = Default::default();
+        Arc::new(Self { tree, cache, descriptors, next, files_bytes, vacated, place })
+    }
+
+    /// The disk space of the tree. It takes no longer to find out with thousands of files.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        // An entry that cannot be read has just been removed.
+        let entries = fs::read_dir(self.place.path()).into_iter().flatten().flatten();
+        let others = entries.flat_map(|entry| entry.metadata()).filter(fs::Metadata::is_file);
+        self.files_bytes.load(Ordering::Relaxed) + others.map(|it| used_bytes(&it)).sum::<u64>()
     }
 
     /// The directory of the sorted files.
@@ -69,14 +82,15 @@ impl Folder {
     /// A name for a new file with this ID. Later names have higher ones.
     pub(crate) fn name_with_id(self: &Arc<Self>, id: TableId) -> Name {
         self.next.fetch_max(id.saturating_add(1), Ordering::Relaxed);
-        Name { id, is_listed: false.into(), is_retired: false.into(), folder: Arc::clone(self) }
+        let (is_listed, is_retired) = Default::default();
+        Name { id, is_listed, is_retired, disk_bytes: 0, folder: Arc::clone(self) }
     }
 
     /// Opens the files of the manifest. Then removes all others, which a crash has left.
     pub(crate) fn open(self: &Arc<Self>, listed: &[Listed]) -> Result<Vec<File>, Fault> {
         let open = |listed: &Listed| {
-            let (id, folder) = (listed.id, Arc::clone(self));
-            let name = Name { id, is_listed: true.into(), is_retired: false.into(), folder };
+            let name = self.name_with_id(listed.id);
+            name.is_listed.store(true, Ordering::Release);
             name.open(listed.checksum, listed.base)
         };
         let files = listed.iter().map(open).collect::<Result<_, _>>()?;
@@ -101,7 +115,7 @@ impl Name {
     }
 
     /// Opens the complete file. `base` is added to the sequence numbers of its records.
-    pub(crate) fn open(self, checksum: Checksum, base: u64) -> Result<File, Fault> {
+    pub(crate) fn open(mut self, checksum: Checksum, base: u64) -> Result<File, Fault> {
         let (path, Folder { tree, cache, descriptors, .. }) = (self.path(), &*self.folder);
         let (cache, descriptors) = (Arc::clone(cache), Some(Arc::clone(descriptors)));
         // Neither filter nor index stays in memory. The cache holds the sections that are used.
@@ -109,7 +123,14 @@ impl Name {
             Table::recover(path.clone(), checksum, base, *tree, cache, descriptors, false, false)
         };
         match catch_damage(recover) {
-            Ok(Ok(table)) if table.id() == self.id => Ok(File(Arc::new((table, self)))),
+            Ok(Ok(table)) if table.id() == self.id => {
+                let metadata =
+                    fs::metadata(&path).map_err(|it| home::Fault::reading(&path, &it))?;
+                // Some file systems report the blocks of a new file only seconds later.
+                self.disk_bytes = used_bytes(&metadata).max(metadata.len());
+                self.folder.files_bytes.fetch_add(self.disk_bytes, Ordering::Relaxed);
+                Ok(File(Arc::new((table, self))))
+            }
             Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),
             // The tree seeks to the trailer, which lies before the beginning of such a file.
             Ok(Err(lsm_tree::Error::Io(error))) if error.kind() == ErrorKind::InvalidInput => {
@@ -134,6 +155,7 @@ impl Drop for Name {
             // If this fails, the next opening of the tree removes the file.
             free(&path, || drop(fs::remove_file(&path)));
         }
+        self.folder.files_bytes.fetch_sub(self.disk_bytes, Ordering::Relaxed);
     }
 }
 

@@ -134,7 +134,7 @@ impl Tree {
             file_bytes: merging.file_bytes,
             throttle: merging.throttle.clone(),
             merging: Mutex::new(merging),
-            disk_bytes: AtomicU64::new(folder.place.disk_bytes()),
+            disk_bytes: AtomicU64::new(folder.disk_bytes()),
             folder,
         }
     }
@@ -384,7 +384,7 @@ impl Tree {
     }
 
     fn measure(&self) {
-        self.disk_bytes.store(self.folder.place.disk_bytes(), Ordering::Relaxed);
+        self.disk_bytes.store(self.folder.disk_bytes(), Ordering::Relaxed);
     }
 }
 

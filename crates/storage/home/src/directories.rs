@@ -71,16 +71,23 @@ impl Drop for ContentDir {
 /// The disk space that the files below a directory take. Files may be removed meanwhile.
 #[must_use]
 pub fn bytes_below(path: &Path) -> u64 {
-    /// The unit in which file systems report used space, independent of their block size.
-    const UNIT_BYTES: u64 = 512;
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries
         .map(|entry| match entry.metadata() {
             Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
-            Ok(metadata) => metadata.blocks() * UNIT_BYTES,
+            Ok(metadata) => used_bytes(&metadata),
             Err(_) => 0,
         })
         .sum()
+}
+
+/// The disk space that a file takes.
+#[doc(hidden)]
+#[must_use]
+pub fn used_bytes(file: &fs::Metadata) -> u64 {
+    /// The unit in which file systems report used space, independent of their block size.
+    const UNIT_BYTES: u64 = 512;
+    file.blocks() * UNIT_BYTES
 }
 
 /// Makes all files below a directory durable, and their names. Ignores files that are removed

@@ -57,7 +57,7 @@ mod watermark;
 
 pub use books::BatchCounter;
 pub use directories::{
-    ContentDir, bytes_below, sync_ancestors, sync_below, sync_directory, sync_names,
+    ContentDir, bytes_below, sync_ancestors, sync_below, sync_directory, sync_names, used_bytes,
 };
 pub use engine::{Content, Engine};
 pub use fault::{Fault, catch_damage, is_damage};
