@@ -20,6 +20,9 @@ use crate::unary::{PREFIX_BYTES, prefix};
 /// Messages that are ready are joined up to this size, because each frame has a cost of its own.
 const JOINED_BYTES_MAX: usize = 32 << 10;
 
+/// A message of this size ends its frame, because a growing buffer would copy it again.
+const LARGE_BYTES: usize = 8 << 10;
+
 /// The body of a watch stream.
 pub(crate) struct Frames {
     /// `None` once the stream has ended.
@@ -48,8 +51,12 @@ impl HttpBody for Frames {
             && let Poll::Ready(piece) = pieces.poll_next_unpin(context)
         {
             let piece = piece.unwrap_or_else(|| Err(Status::ok("")));
+            let start = buffer.len();
             if let Err(status) = piece.and_then(|piece| append(&piece, &mut buffer)) {
                 (self.pieces, self.status) = (None, Some(status));
+            }
+            if buffer.len() - start >= LARGE_BYTES {
+                break;
             }
         }
         if !buffer.is_empty() {

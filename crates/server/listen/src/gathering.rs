@@ -294,7 +294,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
             return wire.note(context, written);
         }
         if wire.gathered.capacity() == 0 {
-            wire.gathered = BytesMut::with_capacity(size.max(GATHERED_BYTES_MIN));
+            // More frames usually follow, and growing would copy this one again.
+            wire.gathered = BytesMut::with_capacity((3 * size).max(GATHERED_BYTES_MIN));
         }
         for slice in slices {
             wire.gathered.extend_from_slice(slice);

@@ -53,6 +53,9 @@ const UNCONFIRMED_MAX: usize = 2 * REQUESTS_PER_RECEIPT;
 /// takes some tenths of a millisecond.
 const TURN_BYTES: usize = 256 << 10;
 
+/// It also does so after this much encoding, because previous values may come from the disk.
+const TURN_TIME: Duration = Duration::from_millis(2);
+
 /// How long the end of a stream waits for its resume point. A stalled disk can block the hub.
 const RESUME_POINT_WAIT: Duration = Duration::from_millis(500);
 
@@ -94,6 +97,7 @@ impl Watch {
             has_created: false,
             unconfirmed: 0,
             turn_bytes: 0,
+            turn_time: Duration::ZERO,
             denied: None,
             encoding: None,
             unsent: None,
@@ -153,8 +157,9 @@ struct Watching {
     has_created: bool,
     /// The requests that were passed to the hub, and for which no receipt has arrived.
     unconfirmed: usize,
-    /// The bytes that were encoded since the task last yielded.
+    /// The bytes that were encoded since the task last yielded, and the time that this took.
     turn_bytes: usize,
+    turn_time: Duration,
     /// The refusal of a watcher, until all earlier watchers are answered. Clients match the answers
     /// to their requests by their order.
     denied: Option<WatchResponse>,
@@ -171,8 +176,8 @@ impl Watching {
     async fn next(&mut self, limits: Limits) -> Result<WatchPiece, Status> {
         // The client has room for the next piece, so it has received most of the former one.
         self.unsent = None;
-        if self.turn_bytes >= TURN_BYTES {
-            self.turn_bytes = 0;
+        if self.turn_bytes >= TURN_BYTES || self.turn_time >= TURN_TIME {
+            (self.turn_bytes, self.turn_time) = (0, Duration::ZERO);
             tokio::task::yield_now().await;
         }
         loop {
@@ -334,9 +339,11 @@ impl Watching {
                 "etcdserver: events or previous values were compacted while they were sent",
             )
         })?;
-        let (bytes, took) = (piece.fields.encoded_len(), took + began.elapsed());
+        let elapsed = began.elapsed();
+        let (bytes, took) = (piece.fields.encoded_len(), took + elapsed);
         self.watchers.count_sent(id, bytes);
         self.turn_bytes += bytes;
+        self.turn_time += elapsed;
         self.unsent = Unsent::new(connection, PayloadKind::Changes, bytes);
         match rest {
             Some(rest) => self.encoding = Some((rest, sent, took)),

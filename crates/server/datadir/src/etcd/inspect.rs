@@ -151,8 +151,9 @@ pub fn hash_kv(path: &Path, asked: i64) -> Result<HashKv, Error> {
     let keeps_none = usize::try_from(census.living()) == Ok(put_again.len());
     let mut hash = crc32c(KEY.as_bytes());
     each_version(&file, revision, |stored, (key, value)| {
-        let is_superseded = changed.get(&digest_of_key(stored)).is_some_and(|at| *at > stored.at);
-        if stored.at.main > compacted || !stored.tombstone && (!is_superseded || keeps_none) {
+        let is_superseded =
+            || changed.get(&digest_of_key(stored)).is_some_and(|at| *at > stored.at);
+        if stored.at.main > compacted || !stored.tombstone && (!is_superseded() || keeps_none) {
             hash = crc32c_append(crc32c_append(hash, key), value);
         }
     })?;

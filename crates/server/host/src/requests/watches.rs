@@ -20,10 +20,10 @@ use crate::queues::streams::{QueuedResponse, signed};
 const WORK_MAX: usize = 16_384;
 
 /// The hub learns of taken responses when there are so many, or when they have so many bytes,
-/// because each report wakes its thread. Both are an eighth or less of a stream's least room, so
-/// the hub never waits for a report that is held back.
+/// because each report wakes its thread. Both are below a stream's least room, so the hub never
+/// waits for a report that is held back.
 const UNREPORTED_MAX: usize = 8;
-const UNREPORTED_BYTES_MAX: usize = 4 << 10;
+const UNREPORTED_BYTES_MAX: usize = 24 << 10;
 
 /// A client's stream of watchers. If the client does not take its responses, only its own watchers
 /// fall behind.
