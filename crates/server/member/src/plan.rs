@@ -207,7 +207,11 @@ impl Plan {
     /// The settings for the crate `host`.
     pub(crate) fn host_config(&self) -> host::Config {
         let (members_max, memory) = (self.chosen.consensus.members_max(), &self.resources.memory);
-        host_config(&self.config, &self.data.spool, members_max, memory.shares())
+        let mut config = host_config(&self.config, &self.data.spool, members_max, memory.shares());
+        if keeps_fixed_entries(&self.config) && self.chosen.stores.log.is_durable() {
+            config.trim.kept_bytes_max = descriptor_bytes_max();
+        }
+        config
     }
 
     pub(crate) fn recovery_files(&self) -> RecoveryFiles {
@@ -305,11 +309,7 @@ fn host_config(
 fn trim_policy(config: &Config) -> TrimPolicy {
     TrimPolicy {
         kept_entries_max: config.snapshot_catchup_entries,
-        kept_bytes_max: if keeps_fixed_entries(config) {
-            descriptor_bytes_max()
-        } else {
-            KEPT_BYTES_MAX
-        },
+        kept_bytes_max: KEPT_BYTES_MAX,
         step_entries: config.snapshot_count.max(1),
         step_bytes: TRIM_STEP_BYTES,
     }

@@ -7,13 +7,14 @@
 //! ```
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use backend::{Fault, ImageReader, Records, Table};
 use bytes::{Buf, Bytes};
 use hosting::{Chunks, Import, Spool};
 use machine::Snapshot;
 use node::SpoolTicket;
+use parking_lot::Mutex;
 use state::Published;
 use tracing::warn;
 use transport::{Source, UnreadableSnapshot};
@@ -26,14 +27,17 @@ const MAGIC: &[u8] = b"\0image";
 
 const CHUNKS: Table = Table { id: 0, name: "image" };
 
+/// How long new transfers use records after an image has failed. This covers many retries.
+const FALLBACK_TIME: Duration = Duration::from_secs(600);
+
 /// Sends and receives images.
 pub(crate) struct Images {
     pub(crate) free_space: Arc<FreeSpace>,
     pub(crate) spool: Arc<Spool>,
     pub(crate) stores: Arc<Stores>,
-    /// Set when an image was damaged. Records leave out the unused parts of files, so they may
-    /// still succeed.
-    pub(crate) is_disabled: AtomicBool,
+    /// When an image last failed. Records leave out the unused parts of files, so they may still
+    /// succeed.
+    pub(crate) failed_at: Mutex<Option<Instant>>,
 }
 
 impl Images {
@@ -44,7 +48,7 @@ impl Images {
     /// The format of the images that this member sends and accepts.
     pub(crate) fn format(&self) -> Option<&'static str> {
         let format = self.stores.with(|open| open.backend.image_format())?;
-        format.filter(|_| !self.is_disabled.load(Ordering::Relaxed))
+        format.filter(|_| self.failed_at.lock().is_none_or(|at| at.elapsed() >= FALLBACK_TIME))
     }
 
     /// The header and the content of a state's image, if it has the format that a peer accepts.
@@ -112,8 +116,8 @@ impl Images {
 
     fn disable_after(&self, fault: &Fault) {
         if !matches!(fault, Fault::Full { .. }) {
-            warn!("error" = %fault, "failed to copy an engine's files; snapshots will use records");
-            self.is_disabled.store(true, Ordering::Relaxed);
+            warn!("error" = %fault, "failed to copy an engine's files; falling back to records");
+            *self.failed_at.lock() = Some(Instant::now());
         }
     }
 }

@@ -175,9 +175,8 @@ impl Foundation {
                 (Arc::clone(&checkpoints.health), parking_lot::Mutex::new(()));
             Arc::new(JournalJobs { calls, reporting, checkpoints, health })
         });
-        let images = Arc::new(
-            wire!(Images { self: [free_space, spool, stores]; is_disabled: false.into() }),
-        );
+        let images =
+            Arc::new(wire!(Images { self: [free_space, spool, stores]; failed_at: None.into() }));
         let snapshot_sender = Arc::new(wire!(SnapshotSender {
             self: [latest, metrics, queues, stores, runtime];
             images: Arc::clone(&images),
