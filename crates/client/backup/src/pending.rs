@@ -151,6 +151,10 @@ const STEADY_BYTES: u64 = 64 << 10;
 #[cfg(target_os = "linux")]
 const CACHED_BYTES: u64 = 2 << 20;
 
+/// So many first bytes stay in that cache too, because a check of the file often follows.
+#[cfg(target_os = "linux")]
+const CACHED_START_BYTES: u64 = 256 << 20;
+
 /// A download waits for the disk after so many bytes. Otherwise writes pile up before a slow disk,
 /// and each sync of a member's log on that disk waits for all of them.
 const UNSYNCED_BYTES: u64 = 1 << 20;
@@ -174,7 +178,9 @@ fn write_steadily(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Res
     }
     #[cfg(target_os = "linux")]
     if let Some(to) = passed_multiple(end, written, STEADY_BYTES) {
-        let from = to.saturating_sub(CACHED_BYTES);
+        // The advice starts the writeback of new pages, and drops those that are on the disk.
+        let new = (end - written as u64) / STEADY_BYTES * STEADY_BYTES;
+        let from = if to <= CACHED_START_BYTES { new } else { to - CACHED_BYTES };
         let length = std::num::NonZero::new(to - from);
         // A file system may refuse this advice. The sync at the end reports failed writes.
         let _ = rustix::fs::fadvise(file, from, length, rustix::fs::Advice::DontNeed);
