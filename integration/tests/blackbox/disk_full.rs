@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::{
-    Client, Cluster, Consistency, Failure, Load, PATIENCE, Server, eventually, succeed,
+    Client, Cluster, Consistency, Failure, Joining, Load, PATIENCE, Server, eventually, succeed,
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 use tempfile::TempDir;
 
 use crate::doctor::Report;
+use crate::large_stores::{SHORT_LOG, put_megabytes, write_past_a_trim};
 use crate::migration::put;
 use crate::timelines::{FENCED, force, wait_for_timeline};
 
@@ -56,6 +57,28 @@ fn one_member_with_a_full_disk() {
         "one member: refused when full, also after a crash; read; wrote with room; {} writes",
         ledger.len()
     );
+}
+
+#[test]
+fn a_slow_snapshot_gives_up_its_obsolete_files_before_the_disk_is_full() {
+    harness::require_root();
+    let disk = Disk::of_size("1g");
+    let flags = [&SHORT_LOG[..], &["--snapshot-rate-limit=10kB"]].concat();
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &flags);
+    cluster.members[0].data_dir = disk.data_dir();
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().patient();
+    put_megabytes(&cluster.members[0], 0..80);
+    write_past_a_trim(&mut cluster.members[0]);
+    let learner = cluster.add(Joining::AsLearner);
+    cluster.members[learner].spawn();
+    cluster.members[learner].wait_for_log(&["receiving database snapshot"]);
+    let revision = put_megabytes(&cluster.members[0], 0..80).to_string();
+    etcdctl.run(&["compaction", "--physical", &revision]);
+    etcdctl.run(&["defrag"]);
+    disk.fill_up_to(100 << 20);
+    cluster.members[0].wait_for_log(&["the transfer keeps obsolete files"]);
+    put(&cluster.members[0], "afterwards");
 }
 
 #[test]

@@ -4,15 +4,19 @@ use std::io::{self, Read};
 use std::iter;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
-use std::thread;
+use std::os::unix::fs::FileExt;
+use std::{fs, thread};
 
-use integration::{Cluster, Member, PATIENCE, Server, eventually, free_address, repeat_if_spoiled};
+use harness::until;
+use integration::{
+    Cluster, Member, PATIENCE, Release, Server, eventually, free_address, repeat_if_spoiled,
+};
 
 /// The log is trimmed after a few entries.
-const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--snapshot-catchup-entries=2"];
+pub(crate) const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--snapshot-catchup-entries=2"];
 
 /// Puts an incompressible value of 1 MB for each key. Returns the last revision.
-fn put_megabytes(member: &Member, keys: Range<usize>) -> i64 {
+pub(crate) fn put_megabytes(member: &Member, keys: Range<usize>) -> i64 {
     let mut rng = fastrand::Rng::with_seed(1);
     let value: String = iter::repeat_with(|| rng.alphanumeric()).take(1_000_000).collect();
     let mut client = member.client();
@@ -21,7 +25,7 @@ fn put_megabytes(member: &Member, keys: Range<usize>) -> i64 {
 }
 
 /// Writes until the member has synced its engine twice, so that it has had reason to trim its log.
-fn write_past_a_trim(member: &mut Member) {
+pub(crate) fn write_past_a_trim(member: &mut Member) {
     let (saved, mut client) = (member.snapshots_saved(), member.client());
     eventually(PATIENCE, "two syncs of the engine", || {
         client.put("small", "").map_err(|failure| failure.to_string())?;
@@ -29,7 +33,16 @@ fn write_past_a_trim(member: &mut Member) {
     });
 }
 
-fn count_lines(member: &mut Member, text: &str) -> usize {
+/// Stops a member, and writes until it needs a snapshot. Returns the leader's position.
+pub(crate) fn leave_behind(cluster: &mut Cluster, position: usize, megabytes: usize) -> usize {
+    cluster.terminate(position);
+    let leader = cluster.leader();
+    put_megabytes(&cluster.members[leader], 0..megabytes);
+    write_past_a_trim(&mut cluster.members[leader]);
+    leader
+}
+
+pub(crate) fn count_lines(member: &mut Member, text: &str) -> usize {
     member.process().lines().iter().filter(|line| line.contains(text)).count()
 }
 
@@ -56,13 +69,8 @@ fn a_follower_and_a_former_leader_that_miss_80_mb_catch_up_from_the_log() {
 #[test]
 fn the_files_of_a_snapshot_arrive_although_no_connection_carries_all_of_them() {
     repeat_if_spoiled(|| {
-        let mut cluster = Cluster::prepare(Server::under_test(), 3, &SHORT_LOG);
-        cluster.start_all();
-        cluster.terminate(2);
-        let leader = cluster.leader();
-        put_megabytes(&cluster.members[leader], 0..30);
-        write_past_a_trim(&mut cluster.members[leader]);
-
+        let mut cluster = Cluster::start_with(3, &SHORT_LOG);
+        let leader = leave_behind(&mut cluster, 2, 30);
         let (member, hidden) = (&mut cluster.members[2], free_address());
         member.remove_flags("--listen-peer-urls");
         member.add_flag(format!("--listen-peer-urls=http://{hidden}"));
@@ -74,6 +82,84 @@ fn the_files_of_a_snapshot_arrive_although_no_connection_carries_all_of_them() {
         leader.wait_for_log(&["sending database snapshot", r#""format":"files""#]);
         assert!(count_lines(leader, "resuming database snapshot") >= 2);
     });
+}
+
+#[test]
+fn a_rate_limited_snapshot_resumes_over_quic() {
+    repeat_if_spoiled(|| {
+        let flags = [SHORT_LOG, ["--peer-transport=quic", "--snapshot-rate-limit=500kB"]].concat();
+        let mut cluster = Cluster::start_with(3, &flags);
+        let leader = leave_behind(&mut cluster, 2, 10);
+        cluster.members[2].spawn();
+        cluster.members[2].wait_for_log(&["receiving database snapshot"]);
+        let losses = count_lines(&mut cluster.members[leader], "peer became inactive");
+        cluster.members[2].pause();
+        until("the connection is lost", || {
+            count_lines(&mut cluster.members[leader], "peer became inactive") > losses
+        });
+        cluster.members[2].resume();
+        cluster.members[leader].wait_for_log(&["resuming database snapshot"]);
+        cluster.members[2].wait_until_ready();
+        cluster.wait_for_same_hashes();
+        assert_eq!(count_lines(&mut cluster.members[2], "receiving database snapshot"), 1);
+    });
+}
+
+#[test]
+fn a_snapshot_has_no_rate_limit_once_the_quorum_needs_it() {
+    // At this rate, the transfer would take 400 seconds.
+    let flags = [&SHORT_LOG[..], &["--snapshot-rate-limit=10kB"]].concat();
+    let mut cluster = Cluster::start_with(3, &flags);
+    let leader = leave_behind(&mut cluster, 2, 4);
+    cluster.members[2].spawn();
+    cluster.members[2].wait_for_log(&["receiving database snapshot"]);
+    write_past_a_trim(&mut cluster.members[leader]);
+    assert_eq!(cluster.members[2].snapshots_applied(), 0);
+    cluster.members[1 - leader].kill();
+    put_megabytes(&cluster.members[leader], 0..1);
+}
+
+#[test]
+fn a_leader_with_a_damaged_file_leaves_the_snapshot_to_another_voter() {
+    let mut cluster = Cluster::start_with(3, &SHORT_LOG);
+    let leader = leave_behind(&mut cluster, 2, 4);
+    let files = fs::read_dir(cluster.members[leader].data_dir.join("member/lsm/tree-1/tables"));
+    for entry in files.expect("the engine exists").flatten() {
+        if entry.metadata().is_ok_and(|it| it.len() > 1_000_000) {
+            let file = fs::File::options().write(true).open(entry.path());
+            file.and_then(|it| it.write_all_at(b"damage", 500_000)).expect("it is writable");
+        }
+    }
+    cluster.members[2].start();
+    assert!(!cluster.members[leader].wait_for_end().success());
+    cluster.wait_for_same_hashes();
+}
+
+#[test]
+fn snapshots_to_and_from_release_0_1_4_use_records() {
+    let mut cluster = Cluster::prepare(&Server::of_release(Release::V0_1_4), 3, &SHORT_LOG);
+    cluster.start_all();
+    cluster.members[..2].iter_mut().for_each(|member| member.restart_as(Server::under_test()));
+    exchange_records_with_last_member(&mut cluster);
+}
+
+#[test]
+fn snapshots_to_and_from_redb_use_records() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &SHORT_LOG);
+    cluster.members[2].add_flag("--backend=redb".to_owned());
+    cluster.start_all();
+    exchange_records_with_last_member(&mut cluster);
+}
+
+fn exchange_records_with_last_member(cluster: &mut Cluster) {
+    for (sender, receiver) in [(2, 1), (0, 2)] {
+        cluster.make_leader(sender);
+        leave_behind(cluster, receiver, 3);
+        cluster.members[receiver].start();
+        cluster.wait_for_same_hashes();
+        assert!(cluster.members[receiver].snapshots_applied() > 0);
+    }
+    cluster.members[0].wait_for_log(&["sending database snapshot", r#""format":"records""#]);
 }
 
 /// Forwards connections, and closes each one after its client has sent so many bytes.

@@ -65,6 +65,7 @@ mod salvage;
 mod secured;
 mod settings;
 mod shutdown;
+mod slow_links;
 mod stale_logs;
 mod startup;
 mod tcp_gateway;

@@ -48,6 +48,11 @@ fn the_installation_of_a_snapshot_is_completed() {
 }
 
 #[test]
+fn a_leader_that_trims_the_log_that_it_kept_for_a_follower_loses_nothing() {
+    survives(members::keep_log_for_follower);
+}
+
+#[test]
 fn repairs_are_completed() {
     survives(members::repair);
 }

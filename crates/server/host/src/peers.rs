@@ -16,7 +16,7 @@ use bytes::Bytes;
 use hosting::{Ids, Waiters};
 use parking_lot::Mutex;
 use state::{Level, Members, Published, Version};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
 use tracing::info;
 use transport::{CallError, Peer, Source, Standing, Transport};
@@ -43,7 +43,8 @@ pub(crate) struct Peers {
     /// Calls to other members that wait for an answer.
     pub(crate) calls: Waiters<Result<Bytes, CallError>>,
     /// The snapshots that are being sent.
-    snapshots: Mutex<BTreeMap<NodeId, (SnapshotPurpose, SharedContent)>>,
+    snapshots: Mutex<BTreeMap<NodeId, (SnapshotPurpose, Arc<SnapshotTransfer>)>>,
+    transfer_began: Notify,
     /// The last response of each member about its features.
     features: Mutex<BTreeMap<NodeId, Option<PeerFeatures>>>,
     /// How many frames of peers were rejected before they reached the node.
@@ -51,9 +52,6 @@ pub(crate) struct Peers {
     /// Whether the cluster is open for etcd, for threads that must not wait for a lock.
     checks_proposals: AtomicBool,
 }
-
-/// The content of a snapshot that is being sent; `None` once the member has stopped.
-type SharedContent = Arc<Mutex<Option<Box<dyn Source>>>>;
 
 /// What a snapshot is sent for.
 pub(crate) enum SnapshotPurpose {
@@ -88,6 +86,23 @@ struct Routes {
     standing: Standing,
 }
 
+/// A snapshot that is being sent.
+pub(crate) struct SnapshotTransfer {
+    /// The error is the reason for which it was aborted.
+    content: Mutex<Result<Box<dyn Source>, &'static str>>,
+    /// See [`Source::is_urgent`].
+    pub(crate) is_urgent: AtomicBool,
+    /// The fewest obsolete bytes that the engine has had during the transfer.
+    pub(crate) obsolete_bytes_min: AtomicU64,
+}
+
+impl SnapshotTransfer {
+    /// Drops the content and its view at once. The transport fails with its next read.
+    pub(crate) fn abort(&self, reason: &'static str) {
+        *self.content.lock() = Err(reason);
+    }
+}
+
 impl Peers {
     pub(crate) fn new(latest: Arc<Latest>, ids: Arc<Ids>) -> Self {
         Self {
@@ -99,6 +114,7 @@ impl Peers {
             connections: watch::Sender::new(()),
             calls: Waiters::new(),
             snapshots: Mutex::default(),
+            transfer_began: Notify::new(),
             features: Mutex::default(),
             frames_rejected: AtomicU64::new(0),
             checks_proposals: AtomicBool::new(false),

@@ -4,6 +4,7 @@
 mod effects;
 pub(crate) mod journal_calls;
 mod snapshot_sender;
+mod transfer_monitor;
 
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
@@ -31,6 +32,7 @@ pub(crate) struct Threads {
 
 impl Threads {
     pub(crate) fn start(effects: &Arc<Effects>, space: Space) -> Self {
+        effects.shutdown.spawn(transfer_monitor::run(Arc::clone(&effects.snapshot_sender)));
         Self {
             journal: effects.journal.clone(),
             log_writer: spawn(effects, "keep", |effects| {

@@ -166,6 +166,12 @@ pub trait Source: Send {
     ///
     /// When the rest cannot be read. The chunks read so far are then useless.
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot>;
+
+    /// Whether the cluster cannot commit until this content has arrived. A transport should then
+    /// ignore its rate limit. The result can change between chunks.
+    fn is_urgent(&self) -> bool {
+        false
+    }
 }
 
 /// Answers one request of a peer.

@@ -1,16 +1,19 @@
 //! The scenarios in which a member loses its power.
 
-use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
+use std::{fs, thread};
 
 use harness::until;
-use integration::{PATIENCE, Server, Tools, eventually};
+use integration::{Member, PATIENCE, Server, Tools, eventually};
 use powercut::Disk;
 
 use super::site::{Outcome, Site};
+use crate::large_stores::put_megabytes;
 
 /// The engine is flushed and the log is trimmed after a few entries.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--snapshot-catchup-entries=2"];
+
+const FIRST_SEGMENT: &str = "wal/0000000000000000-0000000000000000.wal";
 
 pub(super) fn first_start(disk: &Disk) -> Outcome {
     first_start_with(disk, &[])
@@ -30,12 +33,11 @@ pub(super) fn flush_merge_and_trim(disk: &Disk) -> Outcome {
     let (mut client, megabyte) = (site.member().client(), "x".repeat(1_000_000));
     let mut put_megabyte = || eventually(PATIENCE, "a put", || client.put("large", &megabyte));
     let member = site.member().data_dir.join("member");
-    let segment = member.join("wal/0000000000000000-0000000000000000.wal");
+    let segment = member.join(FIRST_SEGMENT);
     let files = || {
         let files = fs::read_dir(member.join("lsm/tree-1/tables")).expect("the engine exists");
         files.map(|file| file.expect("it is listed").path()).collect::<Vec<_>>()
     };
-    let is_used = |file: &PathBuf| fs::metadata(file).is_ok_and(|about| about.len() > 0);
     site.write(3);
     assert!(is_used(&segment));
     site.record();
@@ -71,6 +73,29 @@ pub(super) fn install_snapshot(disk: &Disk) -> Outcome {
     site.cluster.members[2].kill();
     site.write(2);
     site.after_cuts(5, |site, cut| site.recovers(&[0, 2], cut))
+}
+
+pub(super) fn keep_log_for_follower(disk: &Disk) -> Outcome {
+    let mut site = Site::new(disk, 3, &["--snapshot-count=500", "--election-timeout=3000"]);
+    site.cluster.start_all();
+    site.cluster.make_leader(0);
+    // The log is kept up to the size of the store, and a segment has 8 MB.
+    put_megabytes(site.member(), 0..6);
+    site.cluster.terminate(2);
+    put_megabytes(site.member(), 0..3);
+    // By default, 5,000 entries are kept.
+    put_small_keys(site.member(), 7_000);
+    site.write(3);
+    let segment = site.member().data_dir.join("member").join(FIRST_SEGMENT);
+    assert!(is_used(&segment));
+    site.record();
+    site.cluster.members[2].start();
+    until("the first segment is trimmed", || {
+        site.write(1);
+        !is_used(&segment)
+    });
+    assert_eq!(site.cluster.members[2].snapshots_applied(), 0);
+    site.after_cuts(3, |site, cut| site.recovers(&[0, 1, 2], cut))
 }
 
 /// Repairs a running member, one whose engine is damaged, and one without any data.
@@ -114,4 +139,22 @@ pub(super) fn convert_from_etcd(disk: &Disk) -> Outcome {
     site.member().start();
     site.write(2);
     site.after_cuts(6, |site, cut| site.recovers(&[0], cut))
+}
+
+fn is_used(file: &impl AsRef<Path>) -> bool {
+    fs::metadata(file).is_ok_and(|about| about.len() > 0)
+}
+
+/// Concurrent puts share their syncs.
+fn put_small_keys(member: &Member, count: usize) {
+    const CLIENTS: usize = 20;
+    thread::scope(|scope| {
+        for mut client in (0..CLIENTS).map(|_| member.client()) {
+            scope.spawn(move || {
+                for _ in 0..count / CLIENTS {
+                    eventually(PATIENCE, "a put", || client.put("small", ""));
+                }
+            });
+        }
+    });
 }

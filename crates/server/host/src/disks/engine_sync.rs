@@ -165,6 +165,13 @@ impl EngineSync {
         Ok(true)
     }
 
+    /// The approximate size of a snapshot. A peer that lacks more log is better off with one.
+    fn snapshot_bytes(&self) -> u64 {
+        let records = self.latest.peek(|state| state.size());
+        let sends_files = self.stores.with(|open| open.backend.image_format()).flatten().is_some();
+        if sends_files { records.min(self.stores.stats().live_bytes) } else { records }
+    }
+
     /// Syncs the engine, unless everything that is applied is known to be durable. Returns whether
     /// the disk had room. If not, the log keeps the entries.
     fn sync(&self, durable: &mut Option<Index>) -> Result<bool, StopReason> {
@@ -176,8 +183,7 @@ impl EngineSync {
                 Ok(()) => {
                     *durable = Some(index);
                     self.durable_index.store(index.0, Ordering::Relaxed);
-                    // A peer that lacks more than the store's size is better off with a snapshot.
-                    let bytes = self.latest.peek(|state| state.size()).min(self.catch_up_bytes_max);
+                    let bytes = self.snapshot_bytes().min(self.catch_up_bytes_max);
                     self.queues.post(Event::CatchUpLimit { bytes });
                     self.queues.post(Event::Durable { index });
                     if self.is_snapshot_due(index) {

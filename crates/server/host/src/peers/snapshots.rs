@@ -4,6 +4,7 @@
 use std::collections::btree_map::Entry;
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use hosting::Export;
@@ -14,7 +15,7 @@ use transport::{Source, UnreadableSnapshot};
 use units::NodeId;
 use upkeep::TaskError;
 
-use super::{Peers, SharedContent, SnapshotPurpose};
+use super::{Peers, SnapshotPurpose, SnapshotTransfer};
 
 impl Peers {
     /// Begins to send a snapshot, unless another one is sent to this peer or the member has
@@ -26,13 +27,30 @@ impl Peers {
         purpose: SnapshotPurpose,
     ) -> bool {
         let Some(transport) = self.transport() else { return false };
-        let content = Arc::new(Mutex::new(Some(content)));
+        let transfer = Arc::new(SnapshotTransfer {
+            content: Mutex::new(Ok(content)),
+            is_urgent: false.into(),
+            obsolete_bytes_min: u64::MAX.into(),
+        });
         match self.snapshots.lock().entry(to) {
-            Entry::Vacant(free) => free.insert((purpose, Arc::clone(&content))),
+            Entry::Vacant(free) => free.insert((purpose, Arc::clone(&transfer))),
             Entry::Occupied(_) => return false,
         };
-        transport.send_snapshot(to, header, Box::new(Outgoing(content)));
+        transport.send_snapshot(to, header, Box::new(Outgoing(transfer)));
+        self.transfer_began.notify_one();
         true
+    }
+
+    /// Waits until there are transfers, and returns them with their receivers.
+    pub(crate) async fn running_transfers(&self) -> Vec<(NodeId, Arc<SnapshotTransfer>)> {
+        while self.snapshots.lock().is_empty() {
+            self.transfer_began.notified().await;
+        }
+        self.snapshots
+            .lock()
+            .iter()
+            .map(|(to, (_, transfer))| (*to, Arc::clone(transfer)))
+            .collect()
     }
 
     /// Sends the copy of a repair, and waits until it has arrived.
@@ -64,15 +82,23 @@ impl Peers {
     /// Takes their content from the transfers that run, because its view keeps the engine open.
     pub(crate) fn abort_snapshots(&self) {
         let snapshots = mem::take(&mut *self.snapshots.lock());
-        snapshots.into_values().for_each(|(_, content)| *content.lock() = None);
+        snapshots.into_values().for_each(|(_, transfer)| transfer.abort("the member has stopped"));
     }
 }
 
-struct Outgoing(SharedContent);
+struct Outgoing(Arc<SnapshotTransfer>);
 
 impl Source for Outgoing {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
-        let stopped = || UnreadableSnapshot("the member has stopped".into());
-        self.0.lock().as_mut().ok_or_else(stopped)?.next()
+        self.0
+            .content
+            .lock()
+            .as_mut()
+            .map_err(|reason| UnreadableSnapshot((*reason).into()))?
+            .next()
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.0.is_urgent.load(Ordering::Relaxed)
     }
 }

@@ -183,6 +183,7 @@ impl Foundation {
             peers: Arc::clone(&peers),
             shutdown: Arc::clone(&shutdown),
             states: parking_lot::Mutex::default(),
+            read_at: Arc::default(),
             negotiations: Arc::default()
         }));
         let effects = Arc::new(wire!(Effects {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use backend::{Fault, Records, Table};
 use bytes::Bytes;
 use hosting::Export;
 use machine::Snapshot;
@@ -27,6 +28,9 @@ use crate::shutdown::Shutdown;
 /// The pause after a failed snapshot. A peer without disk space rejects each one at once.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
+/// A peer that needs another snapshot within this time has not caught up after the last one.
+const REPEATED_WITHIN: Duration = Duration::from_secs(60);
+
 pub(crate) struct SnapshotSender {
     pub(crate) images: Arc<Images>,
     pub(crate) latest: Arc<Latest>,
@@ -38,6 +42,8 @@ pub(crate) struct SnapshotSender {
     pub(crate) runtime: Runtime,
     /// The state of each peer's newest snapshot. The snapshot's records keep it alive.
     pub(crate) states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
+    /// When each peer's last snapshot was read to its end.
+    pub(crate) read_at: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
     /// Shared by the tasks that wait for a peer's features. Their views keep the engine open.
     pub(crate) negotiations: Arc<RwLock<()>>,
 }
@@ -52,6 +58,7 @@ impl SnapshotSender {
     /// Begins the transfer. The node receives [`Event::SnapshotSent`] at its end.
     pub(crate) fn send(self: &Arc<Self>, to: NodeId, header: Bytes, records: Snapshot) {
         let term = self.latest.leading().leadership.term;
+        let records = Box::new(CheckedRecords { records, sender: Arc::clone(self) });
         if self.images.format().is_none() || self.peers.etcd_release(to).is_some() {
             return self.begin(to, term, (header, records), "");
         }
@@ -59,7 +66,7 @@ impl SnapshotSender {
         let Ok(negotiation) = Arc::clone(&self.negotiations).try_read_owned() else { return };
         let this = Arc::clone(self);
         self.runtime.spawn(async move {
-            let snapshot = (header, records);
+            let snapshot: (Bytes, Snapshot) = (header, records);
             match this.peers.features_of(to).await {
                 // The peer may be starting, and records would take many times longer than files.
                 Err(error @ CallError::Unreachable) => {
@@ -106,7 +113,16 @@ impl SnapshotSender {
         let format = if Images::is_image(&header) { "files" } else { "records" };
         info!("remote-peer-id" = %to, "format" = format, "sending database snapshot");
         self.metrics.snapshots_sent.begin(to);
-        let content = Box::new(WithinTerm { content, term, latest: Arc::clone(&self.latest) });
+        if self.read_at.lock().remove(&to).is_some_and(|at| at.elapsed() < REPEATED_WITHIN) {
+            warn!(
+                "remote-peer-id" = %to,
+                "advice" = "if this repeats, its link is too slow for the writes, or this disk is \
+                    too small to keep their log during a transfer",
+                "peer needs another snapshot right after the last one"
+            );
+        }
+        let (latest, read_at) = (Arc::clone(&self.latest), Arc::clone(&self.read_at));
+        let content = Box::new(WithinTerm { content, term, latest, to, read_at });
         if !self.peers.send_snapshot(to, (header, content), SnapshotPurpose::CatchUp) {
             self.metrics.snapshots_sent.end(to, false);
             self.report_failure(to);
@@ -137,12 +153,34 @@ impl SnapshotSender {
     }
 }
 
+/// Stops a leader whose records are damaged, so that another one can send its own. It keeps serving
+/// if the other voters have no quorum.
+struct CheckedRecords {
+    records: Snapshot,
+    sender: Arc<SnapshotSender>,
+}
+
+impl Records for CheckedRecords {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        let SnapshotSender { latest, peers, shutdown, .. } = &*self.sender;
+        self.records.next().inspect_err(|fault| {
+            let voters = latest.peek(|state| state.conf_state.voters.clone());
+            let others = peers.connected(&voters, Duration::ZERO).saturating_sub(1);
+            if matches!(fault, Fault::Corrupt { .. }) && others > voters.len() / 2 {
+                shutdown.fail(fault.clone());
+            }
+        })
+    }
+}
+
 /// Ends a transfer with its term. The peer would discard the snapshot, and accepts none from the
 /// next leader meanwhile.
 struct WithinTerm {
     content: Box<dyn Source>,
     term: Term,
     latest: Arc<Latest>,
+    to: NodeId,
+    read_at: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl Source for WithinTerm {
@@ -150,6 +188,10 @@ impl Source for WithinTerm {
         if self.latest.leading().leadership.term > self.term {
             return Err(UnreadableSnapshot("the leader has changed".into()));
         }
-        self.content.next()
+        let chunk = self.content.next()?;
+        if chunk.is_none() {
+            self.read_at.lock().insert(self.to, Instant::now());
+        }
+        Ok(chunk)
     }
 }

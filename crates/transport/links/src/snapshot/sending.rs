@@ -214,8 +214,9 @@ impl OutgoingSnapshot {
         if offset == UNKNOWN_OFFSET {
             return Err(Break::Unwanted);
         }
-        let bytes_max = usize::try_from(rate.get() / PIECES_PER_SECOND_MIN).unwrap_or(usize::MAX);
         loop {
+            let rate = if self.content.lock().source.is_urgent() { u64::MAX } else { rate.get() };
+            let bytes_max = usize::try_from(rate / PIECES_PER_SECOND_MIN).unwrap_or(usize::MAX);
             let began = Instant::now();
             // The lock is not held while sending, because the next attempt may begin before the
             // broken connection has dropped its channel.
@@ -228,7 +229,7 @@ impl OutgoingSnapshot {
             let Piece::Content(mut content) = piece else { return give(piece).map(|()| offset) };
             content.truncate(bytes_max.clamp(1, PIECE_BYTES_MAX));
             offset += content.len() as u64;
-            let least = Duration::from_secs_f64(content.len() as f64 / rate.get() as f64);
+            let least = Duration::from_secs_f64(content.len() as f64 / rate as f64);
             give(Piece::Content(content))?;
             thread::sleep(least.saturating_sub(began.elapsed()));
         }

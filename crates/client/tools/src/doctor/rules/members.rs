@@ -176,7 +176,8 @@ fn down(evidence: &Evidence, member: &Member, why: &str, report: &mut Report) {
         .of([member])
         .because([format!("{}: {why}", member.client_urls.join(","))]);
     if why.contains(STARTING) {
-        let advice = "it serves when that wait ends, and needs no restart; its log has the details";
+        let advice = "check its log for a cause, such as too little disk space; it serves when \
+            that wait ends, and needs no restart";
         return report.findings.push(finding.mend(advice, status_at(&member.client_urls)));
     }
     let mut advice = "restart it, or add its address to --endpoints".to_owned();

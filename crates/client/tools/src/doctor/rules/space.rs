@@ -46,8 +46,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     let finding = Finding::new(Check::QuotaFilling, Severity::Warning, "the quota is running out");
     let compaction = compact(now, sparing_revision(now));
     let advice = format!(
-        "raise the quota, one member at a time; or delete keys; or discard old history for good \
-         with `{compaction}`, which pauses each member of etcd"
+        "raise the quota, one member at a time; or delete keys; or free the space of old history \
+         for good with `{compaction}`, which pauses each member of etcd"
     );
     filling(evidence, quotas.collect(), finding.mend(advice, raise_quota(now)), thresholds, report);
     let (mut disks, mut unknown) = (Vec::new(), Vec::new());
@@ -69,7 +69,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut R
     };
     let advice = format!(
         "enlarge the disk, or remove other files from it; unless it is completely full, you can \
-         also discard old history for good with `{compaction}`"
+         also free the space of old history for good with `{compaction}`"
     );
     filling(evidence, disks, finding.mend(advice, "df -h DATA_DIRECTORY"), thresholds, report);
     history(evidence, thresholds, report);
