@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use self::comparison::CpuPriority;
 use self::traffic::Workload;
 use self::values::{ValueKind, Values};
 use crate::options::{Choice, within};
@@ -41,6 +42,9 @@ pub(super) struct ScaleOptions {
     /// The size of incompressible values.
     #[arg(long, requires = "scale", default_value_t = 10_000, value_parser = within(16..=50_000))]
     value_bytes: usize,
+    /// The CPU priority of a member that catches up, with --scale=cluster.
+    #[arg(long, value_enum, requires = "scale", default_value_t = CpuPriority::Normal)]
+    catch_up_priority: CpuPriority,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
@@ -86,7 +90,9 @@ impl ScaleOptions {
         let sides = if is_compared { sides } else { &sides[sides.len() - 1..] };
         let mut runner = Runner::new(Report::new(names(sides), &settings));
         runner.turns(&run.name(), sides, 1, |runner, side| match run {
-            ScaleRun::Cluster => comparison::cluster(runner, side, &workload),
+            ScaleRun::Cluster => {
+                comparison::cluster(runner, side, &workload, self.catch_up_priority)
+            }
             ScaleRun::Memory => comparison::memory(runner, side, &workload),
             ScaleRun::Long => endurance::long(runner, side, &workload, duration),
             ScaleRun::Large => endurance::large(runner, side, &workload),

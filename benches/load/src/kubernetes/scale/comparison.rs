@@ -3,6 +3,8 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use clap::ValueEnum;
+
 use super::site::Site;
 use super::traffic::{Latencies, Traffic, Workload};
 use crate::figure::{Figure, Goal};
@@ -31,7 +33,26 @@ pub(super) struct SteadyCost {
     pub(super) calm_p99_ms: f64,
 }
 
-pub(super) fn cluster(runner: &mut Runner, side: &Side, workload: &Workload) -> Result<(), Broken> {
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+pub(super) enum CpuPriority {
+    /// It competes with the other members.
+    Normal,
+    /// It takes no CPU time from them, as if it had its own machine. It still shares their disk.
+    Idle,
+}
+
+pub(super) fn cluster(
+    runner: &mut Runner,
+    side: &Side,
+    workload: &Workload,
+    priority: CpuPriority,
+) -> Result<(), Broken> {
+    let catch_up = |site: &mut Site, position: usize| {
+        if priority == CpuPriority::Idle {
+            site.member(position).run_by(&["chrt", "--idle", "0"]);
+        }
+        site.start_member(position)
+    };
     let mut site = Site::prepare(side, 3, &[])?;
     site.secured.cluster.start_all();
     let traffic = Traffic::start(&mut site, workload)?;
@@ -43,7 +64,7 @@ pub(super) fn cluster(runner: &mut Runner, side: &Side, workload: &Workload) -> 
     let before = site.metric(other, RECEIVED_BYTES)?;
     sleep(DOWNTIME);
     traffic.take_latencies();
-    let took = site.start_member(stopped);
+    let took = catch_up(&mut site, stopped);
     runner.add("stopped follower", &step_figures(took, &traffic.take_latencies(), calm_p99_ms));
     // The other follower has received the same entries, once each.
     let missed = site.metric(other, RECEIVED_BYTES)? - before;
@@ -53,7 +74,7 @@ pub(super) fn cluster(runner: &mut Runner, side: &Side, workload: &Workload) -> 
     let added = site.replace_follower();
     sleep(SETTLE);
     traffic.take_latencies();
-    let took = site.start_member(added);
+    let took = catch_up(&mut site, added);
     runner.add("empty member", &step_figures(took, &traffic.take_latencies(), calm_p99_ms));
     traffic.finish(&mut site)
 }
