@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -275,4 +276,22 @@ func (l *load) finish(members []string) (int, error) {
 		err = compareMembers(members, last.revision, l.history.at(last.revision))
 	}
 	return len(l.history.calls), err
+}
+
+// fillLog writes 7,000 entries that change nothing.
+func (l *load) fillLog() error {
+	problems := make([]error, 100)
+	var running sync.WaitGroup
+	for writer := range problems {
+		running.Go(func() {
+			for entry := 0; entry < 70 && problems[writer] == nil; entry++ {
+				problems[writer] = eventually("a deletion", func(ctx context.Context) error {
+					_, err := l.client.Delete(ctx, "missing")
+					return err
+				})
+			}
+		})
+	}
+	running.Wait()
+	return cmp.Or(problems...)
 }

@@ -12,6 +12,7 @@
 //	ready URLS             fails unless each member serves; prints the leader's URL
 //	revision               prints the newest acknowledged revision
 //	compact                compacts the revisions that any watcher has received
+//	fill                   writes more log entries than members keep by default
 //	serial URL             prints the serial number of a member's certificate
 //	check URLS             stops the clients, and checks the history and these members' states
 //	applications URLS      starts the applications of parity.go
@@ -111,6 +112,8 @@ func obey(l *load, command string, urls []string) (any, error) {
 		return l.history.acknowledged(time.Time{}), nil
 	case "compact":
 		return nil, l.compact()
+	case "fill":
+		return nil, l.fillLog()
 	case "serial":
 		return serial(urls[0])
 	case "check":

@@ -49,7 +49,8 @@ const ECOSYSTEM: &[&str] = &[
 ];
 
 /// Black-box tests that cut the power, exhaust resources or kill members at random.
-const CHAOS: &[&str] = &["cgroups::", "chaos::", "disk_full::", "floods::", "power_cuts::"];
+const CHAOS: &[&str] =
+    &["cgroups::", "chaos::", "disk_full::", "floods::", "power_cuts::", "slow_links::"];
 
 /// Black-box tests that run earlier releases. Building those takes minutes each.
 const UPGRADES: &[&str] = &["^upgrade::", "older_members", "release_0_1_", "the_last_release"];
@@ -145,6 +146,9 @@ pub(crate) const SUITES: &[Suite] = &[
             crates(Selection::DEFAULT, Some("disk_faults")),
             integration("blackbox", OnlyExcept(CHAOS, COMPONENTS), Release, Parallel),
             Driver("nemesis", || nemesis(Release, "9,108,237,282,374")),
+            Driver("nemesis during catch-ups", || {
+                nemesis::command(Release, &["--catch-up", "--rounds=4", "--jobs=2", "--seeds=1,2"])
+            }),
             Driver("parity with etcd", || nemesis::command(Release, &["--jobs=6", "parity"])),
         ],
     },

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, iter, thread};
 
 use harness::postgres::Postgres;
 use harness::{PATIENCE, Process, client_tls_flags, eventually, member_tls_flags, output};
@@ -30,6 +30,14 @@ const FLAGS: [&str; 5] = [
     "--snapshot-catchup-entries=10",
     "--watch-progress-notify-interval=1s",
     "--max-learners=3",
+    "--bcrypt-cost=4",
+];
+
+/// The flags for [`Kind::CatchUp`].
+const CATCH_UP_FLAGS: [&str; 4] = [
+    "--snapshot-count=500",
+    "--snapshot-rate-limit=500kB",
+    "--watch-progress-notify-interval=1s",
     "--bcrypt-cost=4",
 ];
 
@@ -70,12 +78,12 @@ impl Cluster {
         }
         Self {
             clients: GoClients::spawn(Path::new("."), &flags),
-            flags: &FLAGS,
+            flags: if setup.kind == Kind::CatchUp { &CATCH_UP_FLAGS } else { &FLAGS },
             proxy: None,
             machines: machines.collect(),
             database: (setup.kind == Kind::Journal).then(Postgres::start),
             former: match setup.kind {
-                Kind::Raft | Kind::Journal | Kind::Autopilot => None,
+                Kind::Raft | Kind::Journal | Kind::Autopilot | Kind::CatchUp => None,
                 Kind::BesideRelease => Some(Program::Release),
                 Kind::BesideEtcd | Kind::Etcd => Some(Program::Etcd),
             },
@@ -113,6 +121,14 @@ impl Cluster {
         }
         if self.setup.has_proxy {
             self.start_proxy();
+        }
+    }
+
+    /// Adds 3 MB of history, because a leader keeps no more log for a peer than its store's size.
+    pub(crate) fn add_history(&self) {
+        let value: String = iter::repeat_with(fastrand::alphanumeric).take(100_000).collect();
+        for command in iter::repeat_n(&*format!("put history {value}"), 30).chain(["del history"]) {
+            eventually(PATIENCE, "a write", || self.etcdctl(&self.members(), command));
         }
     }
 

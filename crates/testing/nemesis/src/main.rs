@@ -60,6 +60,9 @@ struct Options {
     /// Members have --autopilot, and the operator adds and removes none of them
     #[arg(long, conflicts_with = "server")]
     autopilot: bool,
+    /// The faults hit while members catch up from a long log, or from a slow snapshot
+    #[arg(long, conflicts_with_all = ["server", "autopilot"])]
+    catch_up: bool,
     /// A folder with etcdd, etcdctl and etcdutl; that of this program by default
     #[arg(long)]
     programs: Option<PathBuf>,
@@ -158,7 +161,16 @@ fn main() -> io::Result<ExitCode> {
 
 impl Options {
     fn draw(&self, seed: u64) -> (Setup, impl Iterator<Item = Round>) {
-        plan::draw(seed, if self.autopilot { &[Kind::Autopilot] } else { plan::KINDS })
+        plan::draw(seed, self.chosen_kind().map_or(plan::KINDS, |(kind, _)| kind))
+    }
+
+    /// The kind of setup that a flag has chosen, and that flag.
+    fn chosen_kind(&self) -> Option<(&'static [Kind], &'static str)> {
+        match (self.autopilot, self.catch_up) {
+            (true, _) => Some((&[Kind::Autopilot], "--autopilot")),
+            (_, true) => Some((&[Kind::CatchUp], "--catch-up")),
+            _ => None,
+        }
     }
 }
 
@@ -239,7 +251,7 @@ impl Campaign {
 
     fn flags(&self, server: Servers) -> [String; 2] {
         let server = format!("--server={server:?}").to_lowercase();
-        let choice = if self.options.autopilot { "--autopilot".to_owned() } else { server };
+        let choice = self.options.chosen_kind().map_or(server, |(_, flag)| flag.to_owned());
         [format!("--rounds={}", self.options.rounds), choice]
     }
 }

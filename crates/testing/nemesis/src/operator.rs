@@ -42,6 +42,7 @@ enum Action {
     ConvertToEtcd,
     Finish,
     FinishTooEarly,
+    FillLog,
     Compact,
     Defragment,
     BackUp,
@@ -80,6 +81,7 @@ impl Procedure {
                 let leave = either(&[Remove], &[Stop, Wipe, early, Remove]);
                 [&leave[..], &[Stop, Wipe, add, Start]].concat()
             }
+            (Step::FallBehind, _) => vec![Stop, FillLog, Start],
             (Step::UpdateUrl, _) => {
                 either(&[UpdateUrl, Stop, ChangePort, Start], &[Stop, ChangePort, Start, UpdateUrl])
             }
@@ -216,6 +218,7 @@ impl Procedure {
                 cluster.former = None;
             }
             FinishTooEarly => assert!(finish(cluster).is_err(), "finished beside an old member"),
+            FillLog => drop(cluster.try_ask("fill")?),
             Compact => drop(cluster.try_ask("compact")?),
             // Its work has a low priority, and takes long on a busy machine.
             Defragment => drop(cluster.etcdctl(&[at], "defrag --command-timeout=50s")?),

@@ -22,6 +22,8 @@ pub(crate) enum Kind {
     Journal,
     /// All machines run with `--autopilot` and the same flags.
     Autopilot,
+    /// Members keep their logs as they do by default, and snapshots take several seconds.
+    CatchUp,
     /// All founders but one run etcd.
     BesideEtcd,
     /// All founders but one run an earlier release.
@@ -81,6 +83,8 @@ pub(crate) enum Step {
     Replace,
     /// Empties a member's disk, and lets the member repair itself.
     Wipe,
+    /// Keeps a member down until only the leader's log has the entries that it needs.
+    FallBehind,
     UpdateUrl,
     /// Replaces etcd or the last release on a member, and finishes after the last one.
     Upgrade,
@@ -124,7 +128,7 @@ const PARTS: [&[&str]; 6] = [
     &["--consensus=raftrs"],
 ];
 
-/// The kinds of setups without `--autopilot`. A change gives the seeds other plans.
+/// The kinds of setups without a flag of their own. A change gives the seeds other plans.
 pub(crate) const KINDS: &[Kind] = {
     use Kind::{BesideEtcd, BesideRelease, Journal, Raft};
     &[Raft, Raft, Raft, Raft, Journal, BesideEtcd, BesideRelease]
@@ -132,14 +136,14 @@ pub(crate) const KINDS: &[Kind] = {
 
 /// The setup and the endless rounds of a seed.
 pub(crate) fn draw(seed: u64, kinds: &'static [Kind]) -> (Setup, impl Iterator<Item = Round>) {
-    use Kind::{Autopilot, BesideEtcd, BesideRelease, Raft};
+    use Kind::{Autopilot, BesideEtcd, BesideRelease, CatchUp, Raft};
     use Security::{Off, Tls, TlsAndUsers};
     let mut rng = Rng::with_seed(seed).fork();
     let kind = pick(&mut rng, kinds);
-    let is_mixed = matches!(kind, BesideEtcd | BesideRelease);
+    let has_three = matches!(kind, Autopilot | BesideEtcd | BesideRelease | CatchUp);
     let setup = Setup {
         kind,
-        voters: if is_mixed || kind == Autopilot { 3 } else { pick(&mut rng, &[1, 3, 3, 3, 5]) },
+        voters: if has_three { 3 } else { pick(&mut rng, &[1, 3, 3, 3, 5]) },
         replicas: match kind {
             Raft => pick(&mut rng, &[0, 0, 0, 1, 2]),
             Autopilot => pick(&mut rng, &[0, 0, 1]),
@@ -165,6 +169,10 @@ pub(crate) fn draw(seed: u64, kinds: &'static [Kind]) -> (Setup, impl Iterator<I
         if kind == Autopilot && round.step.0 == Step::Wipe {
             // A wipe precedes the faults. During a replacement, it could hit one of two voters.
             round.head_start = round.head_start.max(50);
+        }
+        if kind == CatchUp {
+            // The faults hit just before the member starts, or while it catches up.
+            round.head_start = 70 + round.head_start * 3 / 10;
         }
         round
     });
@@ -199,6 +207,7 @@ impl Setup {
         let mut steps = vec![Move, UpdateUrl, Compact, Compact, Defragment, BackUp];
         match self.kind {
             Kind::Autopilot => return vec![Wipe, LoseMachine, Drain, Resize],
+            Kind::CatchUp => return vec![FallBehind, Replace],
             Kind::Journal => steps.extend([Restore, Wipe]),
             Kind::Raft | Kind::Etcd if self.voters == 1 => steps.push(Restore),
             Kind::Raft | Kind::Etcd => steps.extend([Restore, Wipe, Replace]),

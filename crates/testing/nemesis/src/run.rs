@@ -36,7 +36,14 @@ pub(crate) fn play(mut cluster: Cluster, rounds: impl Iterator<Item = Round>, pa
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
         cluster.bootstrap();
         add_replicas(&mut cluster);
+        if cluster.setup.kind == Kind::CatchUp {
+            cluster.add_history();
+        }
         cluster.ask(&format!("begin {}", cluster.endpoints()));
+        if cluster.setup.kind == Kind::CatchUp {
+            // A new member needs a snapshot only after a trim.
+            cluster.ask("fill");
+        }
         rounds.for_each(|round| play_round(&mut cluster, &round, pace));
         if cluster.setup.kind == Kind::Autopilot {
             await_backup(&mut cluster);

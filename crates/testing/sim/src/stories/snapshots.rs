@@ -32,6 +32,27 @@ pub(super) fn goes_on(story: &mut Story) {
     assert!(story.count("log trimmed") > trimmed, "nothing was trimmed");
 }
 
+/// A follower misses so many puts of 100 bytes, while the leader may keep 16 KiB of log for it.
+/// Returns the number of snapshots that it then needs.
+fn snapshots_after_missing(puts: usize) -> u64 {
+    let mut story = Story::like(Parameters { kept_entries: 5, ..calm(3) });
+    goes_on(&mut story);
+    let late = story.leader() % 3 + 1;
+    story.crash(late);
+    for _ in 0..puts {
+        story.put("a", &"v".repeat(100));
+        story.passes(Duration::from_millis(20));
+    }
+    story.restart(late);
+    story.catches_up(late);
+    story.count("snapshot sent")
+}
+
+#[test]
+fn a_follower_needs_a_snapshot_only_beyond_the_log_that_is_kept_for_it() {
+    assert_eq!([50, 200].map(snapshots_after_missing), [0, 1]);
+}
+
 /// The log must be kept until a snapshot is installed. If it were kept only until the snapshot is
 /// sent, the entries after the snapshot would be missing when it is installed. The member would
 /// need the next snapshot, and so on as long as clients write.
