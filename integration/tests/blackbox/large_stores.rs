@@ -131,7 +131,10 @@ fn a_leader_with_a_damaged_file_leaves_the_snapshot_to_another_voter() {
         }
     }
     cluster.members[2].start();
-    assert!(!cluster.members[leader].wait_for_end().success());
+    let damaged = &mut cluster.members[leader];
+    damaged.process().wait_for_line("data is damaged", PATIENCE).expect("it reports the damage");
+    assert!(damaged.is_running(), "the quorum needed it during the snapshot");
+    damaged.terminate();
     cluster.wait_for_same_hashes();
 }
 

@@ -174,7 +174,7 @@ impl Sink for Inbox {
         // This event must not be dropped, because the node sends the peer no other snapshot before
         // it knows how this one ended.
         if arrived {
-            member.queues.post(Event::SnapshotSent { to, arrived });
+            member.effects.snapshot_sender.report_arrival(to);
         } else {
             member.effects.snapshot_sender.report_failure(to);
         }

@@ -1,4 +1,5 @@
-//! Transfers of leadership: when a client asks, when the leader stops, and when its disk is full.
+//! Transfers of leadership: when a client asks, when the leader stops, when its disk is full, and
+//! when its data is too damaged for a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,6 +129,22 @@ impl Handover {
             }
         }
         None
+    }
+
+    /// Transfers leadership whenever damaged data fails a snapshot for a peer. This member keeps
+    /// voting, because the others may have no quorum until that peer has caught up.
+    pub(crate) async fn while_damaged(&self, mut damaged_for: watch::Receiver<Option<NodeId>>) {
+        while damaged_for.changed().await.is_ok() {
+            let receiver = *damaged_for.borrow();
+            // If this fails, the snapshot's next attempt causes another one.
+            if let Some(to) = self.best_successor().await.filter(|to| Some(*to) != receiver)
+                && self.transfer(to).await.is_ok()
+            {
+                let cause = "the former leader's data is damaged";
+                self.latest.events.caused(&Incident::Elected(to), cause);
+            }
+            sleep(HAND_OVER_EVERY).await;
+        }
     }
 
     /// Transfers leadership whenever this member leads with a full disk, to a different voter in

@@ -183,7 +183,8 @@ impl Foundation {
             peers: Arc::clone(&peers),
             shutdown: Arc::clone(&shutdown),
             states: parking_lot::Mutex::default(),
-            read_at: Arc::default(),
+            arrived_at: parking_lot::Mutex::default(),
+            damaged_for: tokio::sync::watch::Sender::default(),
             negotiations: Arc::default()
         }));
         let effects = Arc::new(wire!(Effects {
@@ -288,6 +289,7 @@ impl Foundation {
         let (peers, metrics) = (Arc::clone(&effects.peers), Arc::clone(&self.metrics));
         let (config, queues) = (Arc::clone(&self.config), Arc::clone(&self.queues));
         let is_full = self.free_space.watch_full();
+        let damaged_for = effects.snapshot_sender.damaged_for.subscribe();
         effects.shutdown.spawn(async move {
             let first_election = async {
                 if config.hasten_first_election {
@@ -299,6 +301,7 @@ impl Foundation {
                 peers.compare_connections(),
                 probing::run(&peers, &metrics),
                 handover.while_full(is_full),
+                handover.while_damaged(damaged_for),
             );
         });
     }

@@ -12,8 +12,8 @@ use node::Event;
 use parking_lot::Mutex;
 use state::Published;
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::RwLock;
-use tracing::{info, warn};
+use tokio::sync::{RwLock, watch};
+use tracing::{error, info, warn};
 use transport::{CallError, Source, UnreadableSnapshot};
 use units::{NodeId, Term};
 
@@ -42,8 +42,10 @@ pub(crate) struct SnapshotSender {
     pub(crate) runtime: Runtime,
     /// The state of each peer's newest snapshot. The snapshot's records keep it alive.
     pub(crate) states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
-    /// When each peer's last snapshot was read to its end.
-    pub(crate) read_at: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
+    /// When each peer's last snapshot arrived.
+    pub(crate) arrived_at: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The receiver of the last snapshot that failed because this member's records are damaged.
+    pub(crate) damaged_for: watch::Sender<Option<NodeId>>,
     /// Shared by the tasks that wait for a peer's features. Their views keep the engine open.
     pub(crate) negotiations: Arc<RwLock<()>>,
 }
@@ -58,7 +60,8 @@ impl SnapshotSender {
     /// Begins the transfer. The node receives [`Event::SnapshotSent`] at its end.
     pub(crate) fn send(self: &Arc<Self>, to: NodeId, header: Bytes, records: Snapshot) {
         let term = self.latest.leading().leadership.term;
-        let records = Box::new(CheckedRecords { records, sender: Arc::clone(self) });
+        let damaged_for = self.damaged_for.clone();
+        let records = Box::new(CheckedRecords { records, to, damaged_for });
         if self.images.format().is_none() || self.peers.etcd_release(to).is_some() {
             return self.begin(to, term, (header, records), "");
         }
@@ -87,6 +90,11 @@ impl SnapshotSender {
         drop(self.negotiations.write().await);
     }
 
+    pub(crate) fn report_arrival(&self, to: NodeId) {
+        self.arrived_at.lock().insert(to, Instant::now());
+        self.queues.post(Event::SnapshotSent { to, arrived: true });
+    }
+
     /// Lets the node try again after a pause.
     pub(crate) fn report_failure(&self, to: NodeId) {
         let queues = Arc::clone(&self.queues);
@@ -113,7 +121,7 @@ impl SnapshotSender {
         let format = if Images::is_image(&header) { "files" } else { "records" };
         info!("remote-peer-id" = %to, "format" = format, "sending database snapshot");
         self.metrics.snapshots_sent.begin(to);
-        if self.read_at.lock().remove(&to).is_some_and(|at| at.elapsed() < REPEATED_WITHIN) {
+        if self.arrived_at.lock().remove(&to).is_some_and(|at| at.elapsed() < REPEATED_WITHIN) {
             warn!(
                 "remote-peer-id" = %to,
                 "advice" = "if this repeats, its link is too slow for the writes, or this disk is \
@@ -121,8 +129,7 @@ impl SnapshotSender {
                 "peer needs another snapshot right after the last one"
             );
         }
-        let (latest, read_at) = (Arc::clone(&self.latest), Arc::clone(&self.read_at));
-        let content = Box::new(WithinTerm { content, term, latest, to, read_at });
+        let content = Box::new(WithinTerm { content, term, latest: Arc::clone(&self.latest) });
         if !self.peers.send_snapshot(to, (header, content), SnapshotPurpose::CatchUp) {
             self.metrics.snapshots_sent.end(to, false);
             self.report_failure(to);
@@ -153,21 +160,23 @@ impl SnapshotSender {
     }
 }
 
-/// Stops a leader whose records are damaged, so that another one can send its own. It keeps serving
-/// if the other voters have no quorum.
+/// Reports damaged records to [`SnapshotSender::damaged_for`].
 struct CheckedRecords {
     records: Snapshot,
-    sender: Arc<SnapshotSender>,
+    to: NodeId,
+    damaged_for: watch::Sender<Option<NodeId>>,
 }
 
 impl Records for CheckedRecords {
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
-        let SnapshotSender { latest, peers, shutdown, .. } = &*self.sender;
         self.records.next().inspect_err(|fault| {
-            let voters = latest.peek(|state| state.conf_state.voters.clone());
-            let others = peers.connected(&voters, Duration::ZERO).saturating_sub(1);
-            if matches!(fault, Fault::Corrupt { .. }) && others > voters.len() / 2 {
-                shutdown.fail(fault.clone());
+            if matches!(fault, Fault::Corrupt { .. }) {
+                error!(
+                    "error" = %fault,
+                    "advice" = "replace this member after the others have caught up",
+                    "this member's data is damaged, so another voter must send the snapshot"
+                );
+                self.damaged_for.send_replace(Some(self.to));
             }
         })
     }
@@ -179,8 +188,6 @@ struct WithinTerm {
     content: Box<dyn Source>,
     term: Term,
     latest: Arc<Latest>,
-    to: NodeId,
-    read_at: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl Source for WithinTerm {
@@ -188,10 +195,6 @@ impl Source for WithinTerm {
         if self.latest.leading().leadership.term > self.term {
             return Err(UnreadableSnapshot("the leader has changed".into()));
         }
-        let chunk = self.content.next()?;
-        if chunk.is_none() {
-            self.read_at.lock().insert(self.to, Instant::now());
-        }
-        Ok(chunk)
+        self.content.next()
     }
 }
