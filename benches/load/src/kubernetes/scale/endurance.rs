@@ -1,9 +1,10 @@
 //! Checks that etcdd stays correct over a long time, and with a store far larger than its memory.
 
+use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use integration::Joining;
+use integration::{Etcdctl, Joining};
 use tempfile::TempDir;
 
 use super::comparison::{steady, step_figures};
@@ -39,7 +40,8 @@ pub(super) fn long(
     let flags = [
         format!("--backup-target={}", target.path().display()),
         format!("--backup-interval={}s", period.as_secs()),
-        format!("--backup-keep-for={}s", period.as_secs()),
+        // With a single period, no backup would be incremental.
+        format!("--backup-keep-for={}s", 2 * period.as_secs()),
     ];
     let mut site = Site::prepare(side, 3, &flags.each_ref().map(String::as_str))?;
     site.secured.cluster.start_all();
@@ -78,7 +80,8 @@ pub(super) fn long(
     runner.add("writes", &Figure::latencies(&latencies.writes));
     runner.add("writes", &[Figure("failed", latencies.failed_writes as f64, Goal::Neutral)]);
     report_growth(runner, &samples, duration);
-    traffic.finish(&mut site)
+    traffic.finish(&mut site)?;
+    verify_backup(side, &mut site, target.path())
 }
 
 pub(super) fn large(runner: &mut Runner, side: &Side, workload: &Workload) -> Result<(), Broken> {
@@ -116,6 +119,16 @@ pub(super) fn large(runner: &mut Runner, side: &Side, workload: &Workload) -> Re
 
 fn seconds(took: Duration) -> Figure {
     Figure("seconds", took.as_secs_f64(), Goal::Cost)
+}
+
+/// Restores the newest backup. The members stop first, so that they do not prune it meanwhile.
+fn verify_backup(side: &Side, site: &mut Site, target: &Path) -> Result<(), Broken> {
+    let endpoints = site.secured.cluster.endpoints();
+    let etcdctl = Etcdctl { path: side.tool("etcdctl"), endpoints, flags: Vec::new() };
+    for position in site.secured.cluster.running() {
+        site.member(position).terminate();
+    }
+    etcdctl.attempt(&["backup", "verify", &target.to_string_lossy()]).map(drop).map_err(Broken)
 }
 
 /// The backups that a member has saved since its last start.
