@@ -121,6 +121,16 @@ impl Link {
         self.set(Weather::CUT, |from, to| from == member || to == member);
     }
 
+    /// Resets the TCP connections between this member and the others.
+    ///
+    /// # Errors
+    ///
+    /// If `ss` fails.
+    pub fn reset_connections(&self, member: usize) -> io::Result<()> {
+        let (name, host) = (name(self.first + member), &self.places[member].peer_host);
+        ip(&["netns", "exec", &name, "ss", "--kill", "--tcp", "--numeric", "src", host])
+    }
+
     /// Changes the loss and the delay for each sender and receiver that `applies` accepts.
     pub fn set(&self, weather: Weather, applies: impl Fn(usize, usize) -> bool) {
         self.router.set(self.places.len(), weather, applies);

@@ -5,6 +5,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::process::{self, Command};
 use std::thread;
+use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::faults::Faults;
@@ -86,6 +87,9 @@ fn play_round(cluster: &mut Cluster, round: &Round, pace: Pace) {
     note("heal", "all");
     faults.heal(cluster);
     procedure.advance(cluster, 100);
+    if cluster.setup.kind == Kind::CatchUp {
+        procedure.changing.iter().for_each(|&at| interrupt_catch_up(cluster, at));
+    }
     cluster.settle();
     cluster.ask(&format!("endpoints {}", cluster.endpoints()));
     cluster.ask("served");
@@ -95,6 +99,16 @@ fn play_round(cluster: &mut Cluster, round: &Round, pace: Pace) {
         check(cluster);
         let revision = restore(cluster);
         cluster.ask(&format!("begin {} {revision}", cluster.endpoints()));
+    }
+}
+
+/// Resets a member's connections a few times, because they outlast the partitions of a round.
+fn interrupt_catch_up(cluster: &mut Cluster, at: usize) {
+    for _ in 0..3 {
+        cluster.supervise_all();
+        thread::sleep(Duration::from_secs(1));
+        note("fault", &format!("connection reset m{at}"));
+        cluster.link.reset_connections(at).expect("iproute2 is installed");
     }
 }
 
