@@ -58,18 +58,16 @@ const UNKNOWN: DiskSpace = DiskSpace { free: u64::MAX, total: u64::MAX };
 
 /// The disks that a member writes to.
 pub struct Space {
-    disks: Vec<WatchedDisk>,
     /// The result of the last check.
     level: SpaceLevel,
     demand: SpaceDemand,
     free_space: Arc<FreeSpace>,
 }
 
-/// The result of the last check, for all threads.
-#[derive(Debug)]
+/// The disks and the result of their last check, for all threads.
 pub(crate) struct FreeSpace {
+    disks: Mutex<Vec<WatchedDisk>>,
     level: AtomicU8,
-    spare: AtomicU64,
     /// The bytes that have entered the log since the last check.
     logged: AtomicU64,
     is_full: watch::Sender<bool>,
@@ -102,22 +100,19 @@ impl Space {
     /// These disks.
     #[must_use]
     pub fn of_disks(disks: Vec<Disk>) -> Self {
-        let mut this = Self {
-            disks: disks.into_iter().map(WatchedDisk::new).collect(),
+        let mut disks = Vec::from_iter(disks.into_iter().map(WatchedDisk::new));
+        disks.iter_mut().for_each(WatchedDisk::free_reserve);
+        Self {
             level: SpaceLevel::Ample,
             demand: SpaceDemand::default(),
             free_space: Arc::new(FreeSpace {
                 level: AtomicU8::new(SpaceLevel::Ample as u8),
-                spare: AtomicU64::new(u64::MAX),
+                disks: Mutex::new(disks),
                 logged: AtomicU64::new(0),
                 is_full: watch::Sender::new(false),
                 fullest: Mutex::new(None),
             }),
-        };
-        for disk in &mut this.disks {
-            disk.free_reserve();
         }
-        this
     }
 
     pub(crate) fn free_space(&self) -> Arc<FreeSpace> {
@@ -134,17 +129,16 @@ impl Space {
         self.demand = SpaceDemand { data_bytes: engine.disk_bytes, recent_bytes };
         // The engine may lack space for its own work although the disks do not count as low.
         let least = if engine.cramped { SpaceLevel::Low } else { SpaceLevel::Ample };
-        let level = self.disks.iter_mut().map(|disk| disk.check(self.demand)).fold(least, Ord::max);
-        let spare = self.disks.iter().map(|disk| disk.room.free.saturating_sub(disk.limits.low));
-        self.free_space.spare.store(spare.min().unwrap_or(u64::MAX), Ordering::Relaxed);
+        let mut disks = self.free_space.disks.lock();
+        let level = disks.iter_mut().map(|disk| disk.check(self.demand)).fold(least, Ord::max);
         self.free_space.level.store(level as u8, Ordering::Relaxed);
-        let rooms = self.disks.iter().map(|disk| disk.room).filter(|room| *room != UNKNOWN);
+        let rooms = disks.iter().map(|disk| disk.room).filter(|room| *room != UNKNOWN);
         *self.free_space.fullest.lock() = rooms.min_by_key(|room| room.free);
         let changed = level != self.level;
         self.level = level;
         if changed {
             self.free_space.is_full.send_replace(level == SpaceLevel::Full);
-            self.report();
+            self.report(&disks);
         }
         changed
     }
@@ -153,15 +147,15 @@ impl Space {
     /// that a disk which they fill counts as full.
     fn usable(&self) -> u64 {
         let usable = |disk: &WatchedDisk| disk.room.free.saturating_sub(disk.limits.full / 2);
-        self.disks.iter().map(usable).min().unwrap_or(u64::MAX)
+        self.free_space.disks.lock().iter().map(usable).min().unwrap_or(u64::MAX)
     }
 
-    fn report(&self) {
-        let free: Vec<u64> = self.disks.iter().map(|disk| disk.room.free).collect();
+    fn report(&self, disks: &[WatchedDisk]) {
+        let free: Vec<u64> = disks.iter().map(|disk| disk.room.free).collect();
         match self.level {
             SpaceLevel::Ample => info!("free-bytes" = ?free, "there is enough disk space again"),
             SpaceLevel::Low => {
-                let needed: Vec<u64> = self.disks.iter().map(WatchedDisk::needed).collect();
+                let needed: Vec<u64> = disks.iter().map(WatchedDisk::needed).collect();
                 warn!(
                     "free-bytes" = ?free,
                     "needed-bytes" = ?needed,
@@ -181,9 +175,14 @@ impl FreeSpace {
         self.level.load(Ordering::Relaxed) == SpaceLevel::Ample as u8
     }
 
-    /// Bytes that can be written before space is low.
+    /// Bytes that can be written before space is low. This blocks to measure the disks, because
+    /// a snapshot can write more than the margin between two checks.
     pub(crate) fn spare(&self) -> u64 {
-        self.spare.load(Ordering::Relaxed)
+        let spare = |disk: &mut WatchedDisk| {
+            disk.measure();
+            disk.room.free.saturating_sub(disk.limits.low)
+        };
+        self.disks.lock().iter_mut().map(spare).min().unwrap_or(u64::MAX)
     }
 
     /// Counts bytes that enter the log.
@@ -337,6 +336,19 @@ mod tests {
         free_space.count_logged(70 << 20);
         assert!(!accepts(1 << 20) && !accepts(1 << 20));
         assert!((0..100).any(|_| accepts(1 << 20)), "the writes are forgotten");
+    }
+
+    #[test]
+    fn spare_space_is_current_between_checks() {
+        let folder = TempDir::new().expect("there is room for a folder");
+        let free = Arc::new(AtomicU64::new(1 << 30));
+        let measured = Arc::clone(&free);
+        let look = move || Ok(DiskSpace { free: measured.load(Ordering::Relaxed), total: 2 << 30 });
+        let disk = Disk { reserve: folder.path().join("reserve"), look: Box::new(look) };
+        let free_space = Space::of_disks(vec![disk]).free_space();
+        let before = free_space.spare();
+        free.fetch_sub(1_000, Ordering::Relaxed);
+        assert_eq!(free_space.spare(), before - 1_000);
     }
 
     #[test]
