@@ -252,6 +252,8 @@ impl<D: Dialer> Arriving<D> {
             if is_interrupted && (began.elapsed() >= INTERRUPTION_MAX || !is_wanted()) {
                 break;
             }
+            // A timer on this thread would panic if the runtime shut down. A task is cancelled.
+            let pause = async { self.local.runtime.spawn(time::sleep(CHECK_INTERVAL)).await };
             tokio::select! {
                 piece = next_piece(self.pieces.as_mut()) => match piece {
                     Ok(piece) => return Ok(piece),
@@ -263,7 +265,7 @@ impl<D: Dialer> Arriving<D> {
                     }
                     Some(TransferCommand::Abort) | None => break,
                 },
-                () = time::sleep(CHECK_INTERVAL), if is_interrupted => {}
+                paused = pause, if is_interrupted => if paused.is_err() { break },
             }
         }
         Err(cause.unwrap_or_else(|| UnreadableSnapshot("the connection was lost".to_owned())))
