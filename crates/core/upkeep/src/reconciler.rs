@@ -141,7 +141,10 @@ impl Reconciler {
         for (id, answer) in answers {
             let health = self.health.entry(*id).or_default();
             let is_heard = answer.is_ok() || is_unknown(answer);
-            let matched = status.peers.iter().find(|peer| peer.id == *id).map(|peer| peer.matched);
+            let peer = status.peers.iter().find(|peer| peer.id == *id);
+            let matched = peer.map(|peer| peer.matched);
+            health.receives_snapshot =
+                is_heard && peer.is_some_and(|peer| peer.state == consensus::PeerState::Snapshot);
             let is_current = *id == facts.config.node || goal.is_some() && matched >= goal;
             let is_good = is_heard && is_current && !facts.has_alarm(*id);
             health.good_rounds = if is_good { health.good_rounds.saturating_add(1) } else { 0 };

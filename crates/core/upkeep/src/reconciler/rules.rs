@@ -30,6 +30,7 @@ pub(super) struct Health {
     pub(super) silent_since: Option<Time>,
     /// Whether it has been silent for too long.
     pub(super) is_dead: bool,
+    pub(super) receives_snapshot: bool,
 }
 
 #[derive(Debug, PartialEq)]
@@ -164,6 +165,10 @@ impl Situation<'_> {
         if self.registry.drained.contains(&self.leader.0) {
             return Some((Step::Transfer(self.successor(|_| true)?), Reason::Drained));
         }
+        // A new leader would start the transfer again.
+        if self.health.values().any(|health| health.receives_snapshot) {
+            return None;
+        }
         let own = self.health.get(&self.leader)?.candidacy.priority;
         let claims = |Health { candidacy, good_rounds, .. }| {
             candidacy.priority > own && !candidacy.yields && good_rounds >= PROVEN_ROUNDS
@@ -228,7 +233,8 @@ mod tests {
     use super::*;
 
     /// The step of the leader 1. A word describes a member: `v`oter or `l`earner, and `s`ilent,
-    /// `d`ead, `u`nwanted, d`r`ained, `p`referred, `y`ielding, or `m`anual (without the autopilot).
+    /// `d`ead, `u`nwanted, d`r`ained, `p`referred, `y`ielding, `m`anual (without the autopilot), or
+    /// `c`atching up from a snapshot.
     fn step(voters: u32, words: &str) -> String {
         let (mut members, mut health) = (Members::default(), BTreeMap::new());
         let mut registry = proto::message!(Registry { voters: voters, replaced: (1..9).collect() });
@@ -246,7 +252,13 @@ mod tests {
             let good_rounds = silent_since.map_or(PROVEN_ROUNDS, |_| 0);
             health.insert(
                 NodeId(id),
-                Health { candidacy, good_rounds, silent_since, is_dead: has('d') },
+                Health {
+                    candidacy,
+                    good_rounds,
+                    silent_since,
+                    is_dead: has('d'),
+                    receives_snapshot: has('c'),
+                },
             );
         }
         let (members, registry, health) = (&members, &registry, &health);
@@ -292,6 +304,8 @@ mod tests {
             (3, "v v vu", "wait"),
             (3, "v v vu l", "promote 4"),
             (3, "v v vp", "transfer 3"),
+            (3, "v vc vp", "wait"),
+            (3, "vr vc vp", "transfer 3"),
             (3, "v vps vpy", "wait"),
             (3, "vr vs v", "transfer 3"),
         ] {
