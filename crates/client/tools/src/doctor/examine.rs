@@ -72,7 +72,7 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         } else {
             (hashing.await, Err("there is no quorum".to_owned()))
         };
-        (now, hashes, prefixes)
+        (after_hashes(access, now, &hashes).await, hashes, prefixes)
     };
     let clients = keyspace::clients(access, &before, interval);
     let calls = join5(
@@ -178,6 +178,19 @@ fn common_revision(before: &Survey, now: &Survey) -> i64 {
     let current =
         now.up().filter(|(member, status)| member.serves() && status.applied >= committed);
     current.map(|(_, status)| status.revision).fold(newest, i64::min)
+}
+
+/// The survey to report. A member stops if its hash reads damaged data, and must then show as down.
+async fn after_hashes(
+    access: &Access,
+    survey: Survey,
+    hashes: &[(MemberId, Result<Hashed, String>)],
+) -> Survey {
+    if hashes.iter().all(|(_, hashed)| hashed.is_ok()) {
+        return survey;
+    }
+    let newer = survey.repeat(access).await;
+    if newer.up().count() < survey.up().count() { newer } else { survey }
 }
 
 /// The hashes at a common revision. Learners refuse to hash, unless they are replicas.
