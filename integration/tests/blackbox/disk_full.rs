@@ -13,7 +13,9 @@ use rustix::io::Errno;
 use tempfile::TempDir;
 
 use crate::doctor::Report;
-use crate::large_stores::{SHORT_LOG, put_megabytes, write_past_a_trim};
+use crate::large_stores::{
+    SHORT_LOG, SLOW_SNAPSHOTS, begin_slow_snapshot, put_megabytes, write_past_a_trim,
+};
 use crate::migration::put;
 use crate::timelines::{FENCED, force, wait_for_timeline};
 
@@ -179,6 +181,23 @@ fn a_follower_that_restarts_on_a_full_disk_says_so_and_serves_once_there_is_room
     disk.make_room();
     cluster.members[2].wait_until_ready();
     cluster.check_same_data();
+}
+
+#[test]
+fn a_snapshot_has_no_rate_limit_while_a_full_disk_stalls_the_writes() {
+    harness::require_root();
+    let disk = Disk::new();
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &SLOW_SNAPSHOTS);
+    cluster.members[1].data_dir = disk.data_dir();
+    cluster.start_all();
+    cluster.make_leader(0);
+    begin_slow_snapshot(&mut cluster);
+    disk.fill();
+    cluster.members[1].wait_for_log(&["removed the reserve file"]);
+    disk.fill();
+    cluster.members[1].wait_for_log(&["disk is full"]);
+    put_megabytes(&cluster.members[0], 0..1);
+    cluster.members[0].wait_for_log(&["writes are stalled"]);
 }
 
 /// Writes until the member rejects writes for lack of space.

@@ -23,7 +23,7 @@ pub(crate) struct Report(Value);
 
 impl Report {
     /// Runs the command. Checks its exit code, and that each finding has evidence and a command.
-    fn of(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Self, String> {
+    pub(crate) fn of(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Self, String> {
         let output =
             etcdctl.output(&[&["doctor", "--write-out=json", INTERVAL], flags].concat(), "");
         let Some(code @ (0 | 1)) = output.status.code() else { return Err(format!("{output:?}")) };

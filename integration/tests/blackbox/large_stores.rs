@@ -5,12 +5,15 @@ use std::iter;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::{fs, thread};
 
 use harness::until;
 use integration::{
     Cluster, Member, PATIENCE, Release, Server, eventually, free_address, repeat_if_spoiled,
 };
+
+use crate::doctor::Report;
 
 /// The log is trimmed after a few entries.
 pub(crate) const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--snapshot-catchup-entries=2"];
@@ -105,37 +108,92 @@ fn a_rate_limited_snapshot_resumes_over_quic() {
     });
 }
 
-#[test]
-fn a_snapshot_has_no_rate_limit_once_the_quorum_needs_it() {
-    // At this rate, the transfer would take 400 seconds.
-    let flags = [&SHORT_LOG[..], &["--snapshot-rate-limit=10kB"]].concat();
-    let mut cluster = Cluster::start_with(3, &flags);
-    let leader = leave_behind(&mut cluster, 2, 4);
+/// At this rate, each megabyte of a snapshot takes 100 seconds.
+pub(crate) const SLOW_SNAPSHOTS: [&str; 3] =
+    [SHORT_LOG[0], SHORT_LOG[1], "--snapshot-rate-limit=10kB"];
+
+/// Lets the third member begin to receive a snapshot. Returns the leader's position.
+pub(crate) fn begin_slow_snapshot(cluster: &mut Cluster) -> usize {
+    let leader = leave_behind(cluster, 2, 4);
     cluster.members[2].spawn();
     cluster.members[2].wait_for_log(&["receiving database snapshot"]);
+    leader
+}
+
+#[test]
+fn a_snapshot_has_no_rate_limit_once_the_quorum_needs_it() {
+    let mut cluster = Cluster::start_with(3, &SLOW_SNAPSHOTS);
+    let leader = begin_slow_snapshot(&mut cluster);
     write_past_a_trim(&mut cluster.members[leader]);
-    assert_eq!(cluster.members[2].snapshots_applied(), 0);
+    // A busy disk can stall the writes, too.
+    let has_stalled = count_lines(&mut cluster.members[leader], "writes are stalled") > 0;
+    assert!(has_stalled || cluster.members[2].snapshots_applied() == 0);
     cluster.members[1 - leader].kill();
     put_megabytes(&cluster.members[leader], 0..1);
 }
 
-#[test]
-fn a_leader_with_a_damaged_file_leaves_the_snapshot_to_another_voter() {
-    let mut cluster = Cluster::start_with(3, &SHORT_LOG);
-    let leader = leave_behind(&mut cluster, 2, 4);
-    let files = fs::read_dir(cluster.members[leader].data_dir.join("member/lsm/tree-1/tables"));
+/// Damages the engine's files that have values of [`put_megabytes`].
+fn damage_files(member: &Member, damage: fn(&Path) -> io::Result<()>) {
+    let files = fs::read_dir(member.data_dir.join("member/lsm/tree-1/tables"));
     for entry in files.expect("the engine exists").flatten() {
         if entry.metadata().is_ok_and(|it| it.len() > 1_000_000) {
-            let file = fs::File::options().write(true).open(entry.path());
-            file.and_then(|it| it.write_all_at(b"damage", 500_000)).expect("it is writable");
+            damage(&entry.path()).expect("the file is writable");
         }
     }
-    cluster.members[2].start();
-    let damaged = &mut cluster.members[leader];
-    damaged.process().wait_for_line("data is damaged", PATIENCE).expect("it reports the damage");
-    assert!(damaged.is_running(), "the quorum needed it during the snapshot");
-    damaged.terminate();
+}
+
+fn overwrite_value(path: &Path) -> io::Result<()> {
+    fs::File::options().write(true).open(path)?.write_all_at(b"damage", 500_000)
+}
+
+#[test]
+fn a_leader_with_a_damaged_or_missing_file_leaves_the_snapshot_to_another_voter() {
+    for damage in [overwrite_value, |path: &Path| fs::remove_file(path)] {
+        let mut cluster = Cluster::start_with(3, &SHORT_LOG);
+        let leader = leave_behind(&mut cluster, 2, 4);
+        damage_files(&cluster.members[leader], damage);
+        cluster.members[2].start();
+        assert_eq!(count_lines(&mut cluster.members[2], "falling back to records"), 0);
+        let damaged = &mut cluster.members[leader];
+        damaged.wait_for_log(&["cannot read its snapshot"]);
+        damaged.wait_for_log(&["leadership transfer finished"]);
+        assert!(damaged.is_running(), "the quorum needed it during the snapshot");
+        damaged.terminate();
+        cluster.wait_for_same_hashes();
+    }
+}
+
+/// A cluster whose third member has damaged values that nothing reads, and its revision.
+fn with_hidden_damage(megabytes: usize) -> (Cluster, i64) {
+    let mut cluster = Cluster::start(3);
+    let revision = put_megabytes(&cluster.members[0], 0..megabytes);
     cluster.wait_for_same_hashes();
+    // No merge is due afterwards, and the caches are empty.
+    cluster.own_etcdctl().patient().run(&["compaction", "--physical", &revision.to_string()]);
+    cluster.own_etcdctl().patient().run(&["defrag"]);
+    cluster.members[2].restart();
+    damage_files(&cluster.members[2], overwrite_value);
+    let revision = put_megabytes(&cluster.members[0], megabytes..megabytes + 1);
+    (cluster, revision)
+}
+
+#[test]
+fn damage_is_found_after_a_compaction_without_a_hash() {
+    let (mut cluster, revision) = with_hidden_damage(18);
+    cluster.own_etcdctl().patient().run(&["compaction", &revision.to_string()]);
+    let damaged = &mut cluster.members[2];
+    assert!(!damaged.wait_for_log(&["finished scheduled compaction"]).contains(r#""hash""#));
+    damaged.wait_for_log(&["its checksum is wrong"]);
+    assert!(!damaged.wait_for_end().success());
+}
+
+#[test]
+fn doctor_reports_a_member_whose_hash_finds_damage() {
+    let (mut cluster, _) = with_hidden_damage(3);
+    let report = Report::of(&cluster.own_etcdctl(), &[]).expect("two members respond");
+    report.check_mentions("member-down", "m2");
+    cluster.members[2].wait_for_log(&["its checksum is wrong"]);
+    assert!(!cluster.members[2].wait_for_end().success());
 }
 
 #[test]

@@ -7,8 +7,7 @@
 //! ```
 //!
 //! Each line is one chunk, and numbers are little-endian. Files and changes go from old to new. A
-//! file's checksum dates from its creation, so the receiver also detects damage on the sender's
-//! disk.
+//! file's checksum dates from its creation, and both sides verify it.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -17,6 +16,7 @@ use std::{fs, vec};
 use backend::{Fault, ImageReader};
 use bytes::{BufMut, Bytes};
 use lsm_tree::SeqNo;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::file::File;
 use crate::memtable::Memtable;
@@ -37,7 +37,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub(crate) struct OutgoingImage {
     bytes: u64,
     files: vec::IntoIter<File>,
-    open: Option<(File, io::Take<fs::File>)>,
+    open: Option<(File, io::Take<fs::File>, Box<Xxh3Default>)>,
     /// The oldest one is last.
     memtables: Vec<Arc<Memtable>>,
     /// The number of the oldest memtable's next version.
@@ -60,7 +60,7 @@ impl OutgoingImage {
         chunk.put_u128_le(listed.checksum.into_u128());
         chunk.put_u64_le(listed.base);
         chunk.put_u64_le(length);
-        self.open = Some((file.clone(), handle.take(length)));
+        self.open = Some((file.clone(), handle.take(length), Box::default()));
         Ok(chunk.into())
     }
 
@@ -89,12 +89,18 @@ impl ImageReader for OutgoingImage {
     }
 
     fn next(&mut self) -> Result<Option<Bytes>, Fault> {
-        self.open.take_if(|(_, unread)| unread.limit() == 0);
-        if let Some((file, unread)) = &mut self.open {
+        if let Some((file, unread, checksum)) = &mut self.open {
             let length = usize::try_from(unread.limit()).unwrap_or(usize::MAX).min(CHUNK_BYTES);
             let mut chunk = vec![DATA; 1 + length];
             let read = unread.read_exact(&mut chunk[1..]);
             read.map_err(|error| fault::io("reading", &file.path, &error))?;
+            checksum.update(&chunk[1..]);
+            if unread.limit() == 0 {
+                if checksum.digest128() != file.checksum().into_u128() {
+                    return Err(fault::corrupt(&file.path, "its checksum is wrong"));
+                }
+                self.open = None;
+            }
             return Ok(Some(chunk.into()));
         }
         let Some(file) = self.files.next() else { return Ok(self.next_changes()) };

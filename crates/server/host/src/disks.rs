@@ -11,6 +11,7 @@ mod images;
 mod metered;
 mod pace;
 mod reads;
+pub(crate) mod scrub;
 mod second_engine;
 mod snapshot_file;
 pub(crate) mod space;

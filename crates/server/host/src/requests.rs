@@ -11,6 +11,7 @@ pub(crate) mod own_proposals;
 pub(crate) mod probes;
 mod read_groups;
 mod registration;
+pub(crate) mod transfer_monitor;
 pub(crate) mod v2_expiry;
 mod watches;
 

@@ -4,7 +4,6 @@
 mod effects;
 pub(crate) mod journal_calls;
 mod snapshot_sender;
-mod transfer_monitor;
 
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
@@ -14,6 +13,7 @@ use pipeline::{LogWork, run_applier, run_log_writer, run_orderer};
 
 pub(crate) use self::effects::{Effects, JournalJobs, OwnProposal};
 pub(crate) use self::snapshot_sender::SnapshotSender;
+use crate::disks::scrub;
 use crate::disks::space::{self, Space};
 use crate::error::StopReason;
 use crate::queues::Queues;
@@ -32,7 +32,7 @@ pub(crate) struct Threads {
 
 impl Threads {
     pub(crate) fn start(effects: &Arc<Effects>, space: Space) -> Self {
-        effects.shutdown.spawn(transfer_monitor::run(Arc::clone(&effects.snapshot_sender)));
+        effects.shutdown.spawn(scrub::run(Arc::clone(&effects.hashes), Arc::clone(&effects.reads)));
         Self {
             journal: effects.journal.clone(),
             log_writer: spawn(effects, "keep", |effects| {

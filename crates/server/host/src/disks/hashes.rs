@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use scheduler::Priority;
 use state::{Published, read};
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use units::{NodeId, Revision};
 use upkeep::question::Hashed;
 use upkeep::{COMPACTION_HASHES_MAX, Checks};
@@ -59,6 +59,8 @@ pub(crate) struct CompactionHashes {
     /// Whether a call waits for that computation.
     is_awaited: Arc<AtomicBool>,
     pub(crate) pace: Arc<Pace>,
+    /// Is notified when a compaction needs no hash.
+    pub(super) skipped: Arc<Notify>,
     checks: Checks,
     peers: Arc<Peers>,
     shutdown: Arc<Shutdown>,
@@ -76,7 +78,8 @@ impl CompactionHashes {
         runtime: Runtime,
     ) -> Self {
         let (hashing, is_awaited) = (Arc::new(Semaphore::new(1)), Arc::default());
-        Self { kept: Mutex::default(), hashing, is_awaited, pace, checks, peers, shutdown, runtime }
+        let (kept, skipped) = Default::default();
+        Self { kept, hashing, is_awaited, pace, skipped, checks, peers, shutdown, runtime }
     }
 
     /// Lets the running computation come before work that nothing waits for.
@@ -157,8 +160,10 @@ impl CompactionHashes {
             (!stopping.has_stopped()).then_some(priority)
         });
         let (is_needed, runtime) = (self.is_needed(&published), self.runtime.clone());
+        let skipped = Arc::clone(&self.skipped);
         self.runtime.spawn_blocking(move || {
             if !runtime.block_on(is_needed) {
+                skipped.notify_one();
                 return drop(published);
             }
             let hashed = catch_panic(|| {

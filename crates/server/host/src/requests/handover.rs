@@ -1,5 +1,5 @@
 //! Transfers of leadership: when a client asks, when the leader stops, when its disk is full, and
-//! when its data is too damaged for a snapshot.
+//! when it cannot read its data for a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,9 @@ use crate::peers::Peers;
 /// How often a leader with a full disk tries to transfer leadership. Members with full disks refuse
 /// it, so it may take some attempts to find a member that accepts.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
+
+/// Limits the changes of the leader if no voter can read its data.
+const DAMAGED_PAUSE: Duration = Duration::from_secs(60);
 
 /// Each step of choosing a successor takes at most the election timeout divided by this. A healthy
 /// member answers much sooner, and the others elect a leader by themselves after a whole timeout.
@@ -131,7 +134,7 @@ impl Handover {
         None
     }
 
-    /// Transfers leadership whenever damaged data fails a snapshot for a peer. This member keeps
+    /// Transfers leadership whenever this member cannot read the snapshot for a peer. It keeps
     /// voting, because the others may have no quorum until that peer has caught up.
     pub(crate) async fn while_damaged(&self, mut damaged_for: watch::Receiver<Option<NodeId>>) {
         while damaged_for.changed().await.is_ok() {
@@ -140,8 +143,10 @@ impl Handover {
             if let Some(to) = self.best_successor().await.filter(|to| Some(*to) != receiver)
                 && self.transfer(to).await.is_ok()
             {
-                let cause = "the former leader's data is damaged";
+                let cause = "the former leader cannot read its data";
                 self.latest.events.caused(&Incident::Elected(to), cause);
+                sleep(DAMAGED_PAUSE).await;
+                damaged_for.mark_unchanged();
             }
             sleep(HAND_OVER_EVERY).await;
         }

@@ -29,7 +29,7 @@ use crate::queues::Queues;
 use crate::removal_claims::RemovalClaims;
 use crate::requests::{
     Answers, Handover, Leases, MemberChanges, ReadGroups, Registration, Requests, checkpointing,
-    full_journal, own_proposals, v2_expiry,
+    full_journal, own_proposals, transfer_monitor, v2_expiry,
 };
 use crate::running::{Running, Teardown};
 use crate::shutdown::Shutdown;
@@ -300,6 +300,7 @@ impl Foundation {
                 first_election,
                 peers.compare_connections(),
                 probing::run(&peers, &metrics),
+                transfer_monitor::run(&handover.requests),
                 handover.while_full(is_full),
                 handover.while_damaged(damaged_for),
             );

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use backend::{Fault, Records, Table};
 use bytes::Bytes;
 use hosting::Export;
 use machine::Snapshot;
@@ -44,7 +43,7 @@ pub(crate) struct SnapshotSender {
     pub(crate) states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
     /// When each peer's last snapshot arrived.
     pub(crate) arrived_at: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The receiver of the last snapshot that failed because this member's records are damaged.
+    /// The receiver of the last snapshot that failed because this member could not read it.
     pub(crate) damaged_for: watch::Sender<Option<NodeId>>,
     /// Shared by the tasks that wait for a peer's features. Their views keep the engine open.
     pub(crate) negotiations: Arc<RwLock<()>>,
@@ -60,8 +59,6 @@ impl SnapshotSender {
     /// Begins the transfer. The node receives [`Event::SnapshotSent`] at its end.
     pub(crate) fn send(self: &Arc<Self>, to: NodeId, header: Bytes, records: Snapshot) {
         let term = self.latest.leading().leadership.term;
-        let damaged_for = self.damaged_for.clone();
-        let records = Box::new(CheckedRecords { records, to, damaged_for });
         if self.images.format().is_none() || self.peers.etcd_release(to).is_some() {
             return self.begin(to, term, (header, records), "");
         }
@@ -129,7 +126,8 @@ impl SnapshotSender {
                 "peer needs another snapshot right after the last one"
             );
         }
-        let content = Box::new(WithinTerm { content, term, latest: Arc::clone(&self.latest) });
+        let (latest, damaged_for) = (Arc::clone(&self.latest), self.damaged_for.clone());
+        let content = Box::new(LeaderSource { content, to, term, latest, damaged_for });
         if !self.peers.send_snapshot(to, (header, content), SnapshotPurpose::CatchUp) {
             self.metrics.snapshots_sent.end(to, false);
             self.report_failure(to);
@@ -160,41 +158,28 @@ impl SnapshotSender {
     }
 }
 
-/// Reports damaged records to [`SnapshotSender::damaged_for`].
-struct CheckedRecords {
-    records: Snapshot,
+/// The content of a leader's snapshot, in any format.
+struct LeaderSource {
+    content: Box<dyn Source>,
     to: NodeId,
+    term: Term,
+    latest: Arc<Latest>,
     damaged_for: watch::Sender<Option<NodeId>>,
 }
 
-impl Records for CheckedRecords {
-    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
-        self.records.next().inspect_err(|fault| {
-            if matches!(fault, Fault::Corrupt { .. }) {
-                error!(
-                    "error" = %fault,
-                    "advice" = "replace this member after the others have caught up",
-                    "this member's data is damaged, so another voter must send the snapshot"
-                );
-                self.damaged_for.send_replace(Some(self.to));
-            }
-        })
-    }
-}
-
-/// Ends a transfer with its term. The peer would discard the snapshot, and accepts none from the
-/// next leader meanwhile.
-struct WithinTerm {
-    content: Box<dyn Source>,
-    term: Term,
-    latest: Arc<Latest>,
-}
-
-impl Source for WithinTerm {
+impl Source for LeaderSource {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
+        // The peer would discard the snapshot, and accepts none from the next leader meanwhile.
         if self.latest.leading().leadership.term > self.term {
             return Err(UnreadableSnapshot("the leader has changed".into()));
         }
-        self.content.next()
+        self.content.next().inspect_err(|cause| {
+            error!(
+                "error" = cause.0,
+                "advice" = "if its data is damaged, replace it after the others have caught up",
+                "this member cannot read its snapshot, so another voter should send one"
+            );
+            self.damaged_for.send_replace(Some(self.to));
+        })
     }
 }
