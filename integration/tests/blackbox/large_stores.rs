@@ -185,6 +185,7 @@ fn damage_is_found_after_a_compaction_without_a_hash() {
     assert!(!damaged.wait_for_log(&["finished scheduled compaction"]).contains(r#""hash""#));
     damaged.wait_for_log(&["its checksum is wrong"]);
     assert!(!damaged.wait_for_end().success());
+    cluster.members[0].wait_for_log(&["finished scrubbing the store"]);
 }
 
 #[test]

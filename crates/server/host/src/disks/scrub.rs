@@ -3,11 +3,12 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use backend::{Direction, Fault, Projection, Step, Table, View};
 use state::TABLES;
 use tokio::time::sleep;
+use tracing::info;
 
 use super::{CompactionHashes, Reads};
 use crate::error::Error;
@@ -22,10 +23,12 @@ const STEP_BYTES: usize = 256 << 10;
 pub(crate) async fn run(hashes: Arc<CompactionHashes>, reads: Arc<Reads>) {
     loop {
         hashes.skipped.notified().await;
+        let began = Instant::now();
         for table in TABLES {
             // A read fails only if the member has stopped.
             let Ok(()) = scrub_table(&reads, table).await else { return };
         }
+        info!("took" = ?began.elapsed(), "finished scrubbing the store");
     }
 }
 
