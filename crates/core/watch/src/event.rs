@@ -46,14 +46,6 @@ pub enum Event {
         /// The lowest revision that can be read.
         revision: Revision,
     },
-    /// Precedes [`Compacted`](Self::Compacted), with a state that still has the history. Watchers
-    /// whose events etcd would have buffered may read them from it for a while.
-    Compacting {
-        /// The revision of the compaction.
-        revision: Revision,
-        /// The last state before it.
-        before: Snapshot,
-    },
     /// The client creates a watcher.
     Create {
         /// The stream of the new watcher.

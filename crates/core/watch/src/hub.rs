@@ -127,7 +127,6 @@ impl Hub {
             Event::Changed { changes } => changes.into_iter().for_each(|one| self.changed(one)),
             Event::Close { stream } => self.close(stream),
             Event::Compacted { revision } => self.compact(revision),
-            Event::Compacting { revision, before } => self.protect(now, revision, before),
             Event::Create { stream, create } => self.create(now, stream, create),
             Event::Limit { bytes } => self.queued.limit = bytes,
             Event::Open { stream } => {
@@ -235,7 +234,6 @@ impl Hub {
             start: create.start,
             phase,
             quiet: true,
-            is_buffered_in_etcd: false,
             kept: Vec::new(),
         };
         self.watchers.insert((id, name), watcher);
@@ -289,26 +287,6 @@ impl Hub {
         if self.streams.contains_key(&id) {
             let response = Response { id: NO_WATCHER, revision: Revision(0), body: Body::Progress };
             self.enqueue(id, LazyResponse { is_receipt: true, ..response.into() });
-        }
-    }
-
-    /// Keeps a snapshot for the watchers that a compaction would end here, but not in etcd.
-    fn protect(&mut self, now: Time, compacted: Revision, before: Snapshot) {
-        let mut snapshot = None;
-        for watcher in self.watchers.values_mut().filter(|it| it.is_buffered_in_etcd) {
-            let is_exposed = match watcher.phase {
-                Phase::Behind { next } => {
-                    let is_lost = next < before.compacted() && watcher.kept_with(next).is_none();
-                    next < compacted && !is_lost
-                }
-                Phase::Reading { .. } => true,
-                Phase::Ended | Phase::Live { .. } => false,
-            };
-            if is_exposed && watcher.kept_with(compacted).is_none() {
-                let snapshot = snapshot.get_or_insert_with(|| self.kept.keep(now, before.clone()));
-                watcher.kept.retain(|former| former.strong_count() > 0);
-                watcher.kept.push(snapshot.clone());
-            }
         }
     }
 
@@ -396,11 +374,10 @@ impl Hub {
         };
         // The events are not kept for a watcher that waits, so a slow client takes no more memory.
         // The watcher reads them again once its stream has room.
-        if self.has_room_or_waits(key, changes.revision) {
+        if self.streams[&key.0].has_room_for_live_events(self.queued)
+            || self.has_room_or_waits(key, changes.revision)
+        {
             self.deliver_events(key, [picked].to_vec());
-        } else {
-            let watcher = self.watchers.get_mut(&key).expect("a matched watcher exists");
-            watcher.is_buffered_in_etcd = self.streams[&key.0].has_few_responses();
         }
     }
 
@@ -496,7 +473,7 @@ impl Hub {
     }
 
     /// Whether a compaction ends a watcher that needs this revision. A watcher that is behind only
-    /// because of large events would be live in etcd, so it continues if it can.
+    /// because of an unlisted revision would be live in etcd, so it continues if it can.
     fn is_compacted_for(&self, key: WatcherKey, next: Revision) -> bool {
         let watcher = &self.watchers[&key];
         let is_in_ring = !watcher.kept.is_empty() && self.ring.reaches(next);
@@ -618,7 +595,7 @@ impl Hub {
         stream.not_live -= usize::from(!watcher.phase.is_live());
         watcher.phase = phase;
         if matches!(phase, Phase::Ended | Phase::Live { .. }) {
-            (watcher.kept, watcher.is_buffered_in_etcd) = (Vec::new(), false);
+            watcher.kept = Vec::new();
         }
     }
 

@@ -13,9 +13,8 @@ pub(crate) const CATCH_UP_BYTES_MAX: usize = 1 << 20;
 /// Responses that may wait in a stream's queue, as in etcd.
 const RESPONSES_MAX: usize = 128;
 
-/// Bytes of responses that may wait in a stream's queue; a single response may exceed it. This
-/// bounds the memory for a client that does not read. It is enough for a few catch-up responses of
-/// [`CATCH_UP_BYTES_MAX`].
+/// Bytes of responses that may wait in a stream's queue; a single response may exceed it, and so
+/// may live events. It is enough for a few catch-up responses of [`CATCH_UP_BYTES_MAX`].
 const BYTES_MAX: usize = 4 << 20;
 
 /// Replaces [`BYTES_MAX`] and [`CATCH_UP_BYTES_MAX`] while memory is short. It is above 0, so that
@@ -67,15 +66,16 @@ impl Stream {
         self.responses < RESPONSES_MAX && self.bytes < BYTES_MAX
     }
 
-    /// Whether etcd, which limits only the number of responses, would have room.
-    pub(crate) fn has_few_responses(&self) -> bool {
-        self.responses < RESPONSES_MAX
-    }
-
     /// Whether there is room for events. Without it, a response is in the queue, so the hub will
     /// learn when to check again.
     pub(crate) fn has_room_for_events(&self, all: QueuedBytes) -> bool {
         self.has_room() && (all.total < all.limit || self.bytes < SHORT_BYTES_MAX)
+    }
+
+    /// Whether live events of any size may wait, as in etcd. A compaction does not affect them.
+    /// They take at most half of the limit, so that one paused client does not slow the others.
+    pub(crate) fn has_room_for_live_events(&self, all: QueuedBytes) -> bool {
+        self.responses < RESPONSES_MAX && all.total < all.limit / 2
     }
 
     /// The cost of the responses in the queue.

@@ -40,13 +40,6 @@ fn event(key: &str, kind: EventKind) -> mvcc::Event {
     mvcc::Event { key, kind, create: false, encoded, previous: Previous::None }
 }
 
-fn snapshot_at(revision: Revision) -> Snapshot {
-    let view = MemBackend::open(&MemDisk::new()).unwrap().view();
-    let mut store = mvcc::Store::open(&*view).unwrap();
-    store.revision = revision;
-    Snapshot::new(view, Arc::new(store))
-}
-
 fn create(key: &str, range_end: &str, start: i64) -> Create {
     Create {
         id: WatchId(0),
@@ -136,7 +129,10 @@ impl World {
         let (revision, lowest, highest) = (Revision(2), "b".into(), "d".into());
         let events = ["b", "c", "d"].map(|key| event(key, Delete)).into();
         self.history.push(Arc::new(Changes { revision, events }));
-        let snapshot = snapshot_at(revision);
+        let view = MemBackend::open(&MemDisk::new()).unwrap().view();
+        let mut store = mvcc::Store::open(&*view).unwrap();
+        store.revision = revision;
+        let snapshot = Snapshot::new(view, Arc::new(store));
         let store = Arc::downgrade(snapshot.store());
         self.handle(Event::Unlisted {
             unlisted: LargeRevision { revision, lowest, highest },
@@ -401,20 +397,19 @@ fn a_stuck_stream_that_is_overtaken_by_a_compaction_is_ended() {
 }
 
 #[test]
-fn a_compaction_ends_a_stuck_stream_only_if_it_would_in_etcd() {
-    for (puts, key_bytes, survives) in [(30, 500_000, true), (200, 1, false)] {
+fn a_stuck_stream_buffers_as_many_events_as_in_etcd_if_memory_allows() {
+    for (puts, key_bytes, limit_mib, survives) in
+        [(30, 500_000, 100, true), (30, 500_000, 20, false), (200, 1, 100, false)]
+    {
         let mut world = World::with_ring(0);
+        world.handle(Event::Limit { bytes: limit_mib << 20 });
         world.create(create("a", "b", 0));
         (0..puts).for_each(|_| world.put(&"a".repeat(key_bytes)));
-        let revision = Revision(puts + 1);
-        world.handle(Event::Compacting { revision, before: snapshot_at(revision) });
-        world.compact(revision.0);
-        let mut said = String::new();
-        for _ in 0..puts {
-            said += &world.said().concat();
-            world.take();
-            world.catch_up();
-        }
+        world.compact(puts + 1);
+        let mut said = world.said().concat();
+        world.take();
+        world.catch_up();
+        said += &world.said().concat();
         let has_all = i64::try_from(said.matches('@').count()) == Ok(puts);
         assert_eq!((has_all, !said.contains("compacted")), (survives, survives));
     }

@@ -31,9 +31,8 @@ pub(crate) struct Watcher {
     pub(crate) phase: Phase,
     /// Whether the watcher has received no events since the last time at which progress was due.
     pub(crate) quiet: bool,
-    /// Whether the watcher fell behind only because its events are large. etcd would buffer them.
-    pub(crate) is_buffered_in_etcd: bool,
-    /// The snapshots that protect such a watcher from compactions. Empty while it is live.
+    /// The snapshots of the unlisted revisions since the watcher was last live, if the first of
+    /// them made it fall behind. Otherwise empty.
     pub(crate) kept: Vec<Weak<Snapshot>>,
 }
 

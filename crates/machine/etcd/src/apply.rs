@@ -65,8 +65,6 @@ struct AppliedEntries {
     began: Time,
     /// The facts before the entries.
     former: ClusterFacts,
-    /// The keyspace before the entries, if they compact it.
-    uncompacted: Option<mvcc::Snapshot>,
     /// The mark in the last entry.
     mark: Option<Mark>,
 }
@@ -172,7 +170,6 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         let marked = entries.iter().position(|entry| Mark::of(entry).is_some());
         let entries = marked.map_or(entries, |place| &entries[..=place]);
         let (began, former) = (context.time(), ClusterFacts::of(self.machine.published()));
-        let before = Arc::clone(self.machine.published());
         let (is_awaited, mut failure) = (&|id| context.awaits_answer(id), None);
         let applied = self.machine.apply_group_renewing(began, entries, is_awaited, |renew| {
             for request in take_urgent() {
@@ -197,9 +194,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         }
         verdicts.extend(applied.changes.iter().map(|&(at, accepted)| (at, verdict(accepted))));
         let mark = entries.last().and_then(Mark::of);
-        let uncompacted = applied.compacted.map(|_| before.snapshot.clone());
-        let entries = AppliedEntries { applied, began, former, uncompacted, mark };
-        Ok(Unpublished { entries: Some(entries) })
+        Ok(Unpublished { entries: Some(AppliedEntries { applied, began, former, mark }) })
     }
 
     fn publish(&mut self, context: &Self::Context, group: Unpublished) -> Result<(), S> {
@@ -382,7 +377,7 @@ impl<S> EtcdMachine<S> {
         context: &dyn Context<S>,
         entries: AppliedEntries,
     ) -> Result<(), S> {
-        let AppliedEntries { applied, began, former, uncompacted, mark } = entries;
+        let AppliedEntries { applied, began, former, mark } = entries;
         let Applied {
             completions,
             changes: _,
@@ -408,8 +403,7 @@ impl<S> EtcdMachine<S> {
             let snapshot = published.snapshot.clone();
             self.hub.handle(began, watch::Event::Unlisted { unlisted, snapshot });
         }
-        if let Some((revision, before)) = compacted.zip(uncompacted) {
-            self.hub.handle(began, watch::Event::Compacting { revision, before });
+        if let Some(revision) = compacted {
             self.hub.handle(began, watch::Event::Compacted { revision });
         }
         if let Some(former) = compacted_before {
