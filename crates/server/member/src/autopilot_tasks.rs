@@ -53,9 +53,13 @@ impl AutopilotTasks {
             Pilot::new(handle, config).with_listeners(Listeners { clients, metrics, peers });
         let mut tasks = JoinSet::new();
         tasks.spawn(certificates::follow_revocations(pilot.clone()));
+        #[cfg(feature = "backups")]
+        let schedule = CurrentSchedule::new(&pilot);
+        #[cfg(feature = "backups")]
+        tasks.spawn(schedule.clone().clean_up(pilot.clone()));
         Self {
             #[cfg(feature = "backups")]
-            schedule: CurrentSchedule::new(&pilot),
+            schedule,
             pilot,
             tasks,
         }

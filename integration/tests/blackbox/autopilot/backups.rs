@@ -15,6 +15,23 @@ use crate::disk_full::Disk;
 use crate::migration::put;
 
 #[test]
+fn a_start_removes_the_drafts_of_an_interrupted_backup_even_without_a_quorum() {
+    let spill = TempDir::new().expect("there is room");
+    let flag = format!("--backup-spill-dir={}", spill.path().display());
+    let mut cluster = Cluster::start_with(2, &[&flag]);
+    let name = format!("etcdd-backup-{:x}", cluster.member_id(0));
+    let member = &cluster.members[0];
+    let directories = [member.data_dir.join("member/backup"), spill.path().join(name)];
+    cluster.members.iter_mut().for_each(integration::Member::kill);
+    for directory in &directories {
+        let written = fs::create_dir(directory).and_then(|()| fs::write(directory.join("a"), "b"));
+        written.expect("there is room");
+    }
+    cluster.members[0].spawn();
+    harness::until("the drafts are gone", || !directories.iter().any(|it| it.exists()));
+}
+
+#[test]
 fn backups_continue_through_failures_and_no_empty_cluster_replaces_them() {
     let folder = TempDir::new().expect("there is room");
     let [target, away] = ["target", "away"].map(|it| folder.path().join(it).display().to_string());

@@ -7,36 +7,49 @@ use config::BackupConfig;
 use metrics::Page;
 use parking_lot::Mutex;
 use services::Services;
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::schedule::{Schedule, is_own};
+use super::schedule::{Schedule, is_own, remove_scratch};
 use super::target::{apart, newest, open};
 use crate::pilot::Pilot;
 
 /// The schedule of a member, if it has a target at present. Clones share it.
 #[derive(Clone)]
-pub struct CurrentSchedule(Arc<Mutex<Option<Schedule>>>);
+pub struct CurrentSchedule {
+    schedule: Arc<Mutex<Option<Schedule>>>,
+    cleanup: Arc<OnceCell<()>>,
+}
 
 impl CurrentSchedule {
     /// A schedule that does not run yet.
     #[must_use]
     pub fn new(pilot: &Pilot) -> Self {
-        Self(Arc::new(Mutex::new(wanted(pilot).as_ref().map(Schedule::new))))
+        let schedule = wanted(pilot).as_ref().map(Schedule::new);
+        Self { schedule: Arc::new(Mutex::new(schedule)), cleanup: Arc::default() }
+    }
+
+    /// Removes the files of an interrupted backup, once. A member may need their space to catch up.
+    #[doc(hidden)]
+    pub async fn clean_up(self, pilot: Pilot) {
+        self.cleanup.get_or_init(|| remove_scratch(&pilot)).await;
     }
 
     /// Adds the metrics to a page.
     pub fn show(&self, page: &mut Page) {
-        self.0.lock().iter().for_each(|schedule| schedule.show(page));
+        self.schedule.lock().iter().for_each(|schedule| schedule.show(page));
     }
 
     /// Runs until it is dropped. The services must act as `root`.
     pub async fn run(self, pilot: Pilot, services: Services) {
+        // If the directory hangs, the schedule reports that.
+        _ = timeout(pilot.config.request_timeout(), self.clone().clean_up(pilot.clone())).await;
         let mut changes = pilot.handle.watch_cluster();
         loop {
             let config = wanted(&pilot);
             let schedule = config.as_ref().map(Schedule::new);
-            self.0.lock().clone_from(&schedule);
+            self.schedule.lock().clone_from(&schedule);
             let running = async {
                 match schedule {
                     Some(schedule) => schedule.run(pilot.clone(), services.clone()).await,

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use upkeep::question::{Answer, Question};
 
-use super::target::{apart, clear, is_directory, newest, open};
+use super::target::{apart, clear, is_directory, newest, open, remove};
 use super::target_state::TargetState;
 use crate::pilot::Pilot;
 
@@ -287,12 +287,9 @@ impl Schedule {
 
     /// An empty directory for temporary files.
     fn scratch(&self, pilot: &Pilot) -> Result<PathBuf, String> {
-        let usual = pilot.config.data_dir.join("member/backup");
+        let (usual, spill) = scratch_directories(pilot);
         clear(&usual)?;
-        let Some(spill) = &pilot.config.cluster.autopilot.backup_spill_dir else {
-            return Ok(usual);
-        };
-        let spill = spill.join(format!("etcdd-backup-{}", pilot.handle.identity().node));
+        let Some(spill) = spill else { return Ok(usual) };
         clear(&spill)?;
         Ok(if self.check_space(pilot, &usual).is_ok() { usual } else { spill })
     }
@@ -313,10 +310,28 @@ impl Schedule {
         let why = || {
             let place = scratch.display();
             format!(
-                "{place} has {free} free bytes, and a backup needs {needed}; see --backup-spill-dir"
+                "{place} has {free} free bytes, and a backup needs {needed}; see \
+                 --backup-spill-dir; the Raft log also grows while a member is down"
             )
         };
         (free >= needed).then_some(()).ok_or_else(why)
+    }
+}
+
+/// The usual directory for temporary files, and the one in `--backup-spill-dir`.
+fn scratch_directories(pilot: &Pilot) -> (PathBuf, Option<PathBuf>) {
+    let name = format!("etcdd-backup-{}", pilot.handle.identity().node);
+    let spill = pilot.config.cluster.autopilot.backup_spill_dir.as_ref();
+    (pilot.config.data_dir.join("member/backup"), spill.map(|spill| spill.join(name)))
+}
+
+/// Removes what an interrupted backup has left. It can be as large as the store, and is not
+/// encrypted.
+pub(super) async fn remove_scratch(pilot: &Pilot) {
+    let (usual, spill) = scratch_directories(pilot);
+    let removed = apart(async move || remove(&usual).and(spill.map_or(Ok(()), |it| remove(&it))));
+    if let Err(error) = removed.await {
+        warn!("error" = error, "failed to remove the files of an interrupted backup");
     }
 }
 

@@ -68,11 +68,17 @@ pub(super) async fn apart<T: Send + 'static>(
     result.await.map_err(|_| "the thread for backups has failed")?
 }
 
-/// Replaces a directory with an empty one. A member that was killed leaves files in it.
+/// Replaces a directory with an empty one.
 pub(super) fn clear(directory: &std::path::Path) -> Result<(), String> {
+    remove(directory)?;
+    Ok(pki::make_directory(directory)?)
+}
+
+/// Removes a directory, if it exists.
+pub(super) fn remove(directory: &std::path::Path) -> Result<(), String> {
     if directory.exists() {
         let removed = std::fs::remove_dir_all(directory);
         removed.map_err(|error| format!("cannot remove {}: {error}", directory.display()))?;
     }
-    Ok(pki::make_directory(directory)?)
+    Ok(())
 }
