@@ -61,6 +61,8 @@ pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
 pub use pending::PendingFile;
+#[doc(hidden)]
+pub use pending::TEMPORARY_PREFIX;
 pub use prune::{Pruned, Retention, prune};
 pub use restore::{HashCheck, RestoreOptions, Restored, restore};
 pub use save::{SaveOptions, Saved, ScheduledSave, save};

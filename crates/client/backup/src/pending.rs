@@ -11,6 +11,9 @@ use tempfile::{NamedTempFile, TempPath};
 
 use crate::error::Error;
 
+/// The name of each temporary file begins with this text.
+pub const TEMPORARY_PREFIX: &str = "etcdctl-backup-";
+
 /// Snapshots contain all values and the hashes of passwords, so only their owner may read them.
 const MODE: u32 = 0o600;
 
@@ -67,7 +70,7 @@ impl PendingFile {
 
     /// Creates a file with a random name.
     pub(crate) fn within(directory: &Path) -> Result<Self, Error> {
-        let file = NamedTempFile::with_prefix_in("etcdctl-backup-", directory);
+        let file = NamedTempFile::with_prefix_in(TEMPORARY_PREFIX, directory);
         let (file, path) = file.map_err(Error::file("create a file in", directory))?.into_parts();
         Ok(Self { path, file, sync_at: UNSYNCED_BYTES.into() })
     }

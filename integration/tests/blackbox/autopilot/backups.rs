@@ -15,7 +15,7 @@ use crate::disk_full::Disk;
 use crate::migration::put;
 
 #[test]
-fn a_start_removes_the_drafts_of_an_interrupted_backup_even_without_a_quorum() {
+fn a_start_removes_only_the_drafts_of_an_interrupted_backup_even_without_a_quorum() {
     let spill = TempDir::new().expect("there is room");
     let flag = format!("--backup-spill-dir={}", spill.path().display());
     let mut cluster = Cluster::start_with(2, &[&flag]);
@@ -23,12 +23,13 @@ fn a_start_removes_the_drafts_of_an_interrupted_backup_even_without_a_quorum() {
     let member = &cluster.members[0];
     let directories = [member.data_dir.join("member/backup"), spill.path().join(name)];
     cluster.members.iter_mut().for_each(integration::Member::kill);
-    for directory in &directories {
-        let written = fs::create_dir(directory).and_then(|()| fs::write(directory.join("a"), "b"));
-        written.expect("there is room");
-    }
+    let [drafts, others] = ["etcdctl-backup-a1b2c3", "manual.db"]
+        .map(|name| directories.each_ref().map(|directory| directory.join(name)));
+    directories.iter().try_for_each(fs::create_dir).expect("there is room");
+    drafts.iter().chain(&others).try_for_each(|it| fs::write(it, "data")).expect("there is room");
     cluster.members[0].spawn();
-    harness::until("the drafts are gone", || !directories.iter().any(|it| it.exists()));
+    harness::until("the drafts are gone", || !drafts.iter().any(|it| it.exists()));
+    assert!(others.iter().all(|it| it.exists()));
 }
 
 #[test]

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use upkeep::question::{Answer, Question};
 
-use super::target::{apart, clear, is_directory, newest, open, remove};
+use super::target::{apart, is_directory, newest, open, remove_drafts};
 use super::target_state::TargetState;
 use crate::pilot::Pilot;
 
@@ -285,12 +285,14 @@ impl Schedule {
         pilot.handle.note(&Incident::Backup(what.to_owned()), why);
     }
 
-    /// An empty directory for temporary files.
+    /// A directory for temporary files.
     fn scratch(&self, pilot: &Pilot) -> Result<PathBuf, String> {
         let (usual, spill) = scratch_directories(pilot);
-        clear(&usual)?;
+        for directory in [&usual].into_iter().chain(&spill) {
+            remove_drafts(directory)?;
+            pki::make_directory(directory)?;
+        }
         let Some(spill) = spill else { return Ok(usual) };
-        clear(&spill)?;
         Ok(if self.check_space(pilot, &usual).is_ok() { usual } else { spill })
     }
 
@@ -329,7 +331,8 @@ fn scratch_directories(pilot: &Pilot) -> (PathBuf, Option<PathBuf>) {
 /// encrypted.
 pub(super) async fn remove_scratch(pilot: &Pilot) {
     let (usual, spill) = scratch_directories(pilot);
-    let removed = apart(async move || remove(&usual).and(spill.map_or(Ok(()), |it| remove(&it))));
+    let removed =
+        apart(async move || [usual].iter().chain(&spill).try_for_each(|it| remove_drafts(it)));
     if let Err(error) = removed.await {
         warn!("error" = error, "failed to remove the files of an interrupted backup");
     }

@@ -68,17 +68,26 @@ pub(super) async fn apart<T: Send + 'static>(
     result.await.map_err(|_| "the thread for backups has failed")?
 }
 
-/// Replaces a directory with an empty one.
+/// Replaces a directory with an empty one. A member that was killed leaves files in it.
 pub(super) fn clear(directory: &std::path::Path) -> Result<(), String> {
-    remove(directory)?;
-    Ok(pki::make_directory(directory)?)
-}
-
-/// Removes a directory, if it exists.
-pub(super) fn remove(directory: &std::path::Path) -> Result<(), String> {
     if directory.exists() {
         let removed = std::fs::remove_dir_all(directory);
         removed.map_err(|error| format!("cannot remove {}: {error}", directory.display()))?;
+    }
+    Ok(pki::make_directory(directory)?)
+}
+
+/// Removes the temporary files of backups from a directory, if it exists. An operator's files stay.
+pub(super) fn remove_drafts(directory: &std::path::Path) -> Result<(), String> {
+    let failed = |error: std::io::Error| format!("cannot clean {}: {error}", directory.display());
+    if !directory.try_exists().map_err(failed)? {
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(directory).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        if entry.file_name().to_string_lossy().starts_with(backup::TEMPORARY_PREFIX) {
+            std::fs::remove_file(entry.path()).map_err(failed)?;
+        }
     }
     Ok(())
 }
