@@ -5,13 +5,13 @@
 //! two attempts, at least one sees the other's claim or manifest. On a server without conditions,
 //! an attempt writes its manifest only after a listing that shows neither.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
 use crate::catalog::{Catalog, claim_name, hold_name, manifest_name};
 use crate::error::Error;
-use crate::manifest::Manifest;
+use crate::manifest::{BackupKind, Manifest};
 use crate::pending::PendingFile;
 use crate::save::Saved;
 use crate::store::Store;
@@ -24,14 +24,19 @@ const CLAIM_AGE_MAX_S: i64 = 20 * 60;
 const POLLS_MAX: usize = 120;
 const POLL: Duration = Duration::from_millis(250);
 
-/// Stores a backup. [`Saved`] describes `uncompared`.
+/// Stores a backup whose clock has the time of `began`. [`Saved`] describes `uncompared`.
 pub(crate) async fn commit(
     store: &Store,
-    backup: Manifest,
+    mut backup: Manifest,
+    began: Instant,
     data: PendingFile,
     uncompared: Option<Error>,
 ) -> Result<Saved, Error> {
     store.put(&backup, data).await?;
+    // Saving a large store can take most of the time. If that did not count, nothing would expire.
+    let clock = backup.clock().after(began.elapsed());
+    backup.extension.clock =
+        if backup.kind == BackupKind::Changes { clock } else { clock.in_new_chain() };
     let publish = async {
         let catalog = acquire(store, &backup).await?;
         if uncompared.is_some() && !catalog.is_held_at(backup.number) {

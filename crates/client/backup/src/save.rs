@@ -1,6 +1,6 @@
 //! Adds a backup to a store, and decides whether it must be a full one.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Client, Download};
 use jiff::Timestamp;
@@ -89,6 +89,8 @@ pub async fn save(
     let (staged, draft) = (store.stage()?, store.draft()?);
     let data = draft.as_ref().unwrap_or(&staged);
     let catalog = Catalog::read(store).await?;
+    // The previous backup exists by now, so its clock has not counted any later time.
+    let began = Instant::now();
     let wanted = proto::message!(BackupFactsRequest {
         names_history: store.encrypts() || options.scheduled.is_some(),
         wants_authorities: store.encrypts(),
@@ -127,7 +129,7 @@ pub async fn save(
                 previous_sha256: Some(previous.sha256),
                 ..previous.chain
             };
-            return commit(store, backup, staged, None).await;
+            return commit(store, backup, began, staged, None).await;
         }
         data.clear()?;
         kind = BackupKind::Compacted;
@@ -136,12 +138,11 @@ pub async fn save(
         Some(contents) => contents,
         None => source.snapshot(data, progress).await?,
     };
-    extension.clock = extension.clock.in_new_chain();
     extension.times = source.times(&contents).await?;
     let backup = describe(catalog.next_number(), kind, &source, contents, data)?;
     let mut backup = Manifest { extension, ..backup };
     seal(store, &source, &mut backup, (draft, &staged)).await?;
-    commit(store, backup, staged, uncompared.filter(|_| !options.allow_new_cluster)).await
+    commit(store, backup, began, staged, uncompared.filter(|_| !options.allow_new_cluster)).await
 }
 
 impl BackupPlan {

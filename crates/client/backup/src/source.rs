@@ -199,14 +199,21 @@ impl Source {
     pub(crate) async fn snapshot(
         &self,
         file: &PendingFile,
-        progress: impl FnMut(&Download),
+        mut progress: impl FnMut(&Download),
     ) -> Result<Contents, Error> {
         let snapshot = self.client.snapshot().await?;
+        // The content is fixed once its first chunk has arrived. A later time would delay the next
+        // backup by the whole download, until its changes may be compacted.
+        let mut began = None;
+        let progress = |download: &Download| {
+            began.get_or_insert_with(Timestamp::now);
+            progress(download);
+        };
         snapshot.download(file.buffered(), progress).await.map_err(|error| match &error {
             client::DownloadError::Write(cause) => Error::io(cause, error.to_string()),
             _ => Error::new(error.to_string()),
         })?;
-        let time = Timestamp::now();
+        let time = began.expect("a verified snapshot has at least one chunk");
         let input = Input::open(file.path(), "the member's snapshot".to_owned())?;
         let compacted = input.compact_revision()?;
         let oldest_revision = compacted.max(1);

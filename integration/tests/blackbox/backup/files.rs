@@ -1,10 +1,15 @@
 //! `snapshot save`, and backups with damaged files, full disks and interruptions.
 
+use std::io::{self, Read};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
+use std::sync::{Arc, Once};
+use std::thread;
 
 use rustix::process::Signal;
 
 use super::*;
+use crate::large_stores::put_megabytes;
 
 #[test]
 fn snapshot_save_prints_and_stores_the_same_as_etcds() {
@@ -105,4 +110,47 @@ fn damaged_files_are_named_and_nothing_is_left_behind() {
     fs::remove_file(site.path(&format!("backups/{}", names[0]))).expect("removed");
     site.save("chain_incomplete");
     site.verify("");
+}
+
+#[test]
+fn a_slow_backup_has_the_time_of_its_content_and_its_duration_counts_for_retention() {
+    let (mut site, release) = (Site::start(), Arc::new(Once::new()));
+    put_megabytes(&site.cluster.members[0], 0..8);
+    site.ctl.endpoints = vec![stall_responses(&site.cluster.endpoints()[0], 4 << 20, &release)];
+    let mut saving = Process::spawn(&mut site.command("save"), None);
+    harness::until("the download has begun", || {
+        fs::metadata(site.path("backups/backup-next.part")).is_ok_and(|it| it.len() > 1 << 20)
+    });
+    let during = succeed(Command::new("date").args(["--utc", "+%FT%T.%NZ"]));
+    release.call_once(|| ());
+    assert!(saving.wait(PATIENCE).expect("it exits").success(), "{}", saving.tail(5));
+    site.backup(&format!("restore restored.db --time={during}"));
+
+    let manifest = fs::read(site.path("backups/backup-0000000001.json")).expect("it was saved");
+    let clock = &objects(&manifest)[0]["extension"]["clock"];
+    assert_ne!(clock["elapsed_ms"].as_u64().expect("it is a number"), 0);
+    assert_eq!(clock["chain_began_ms"], clock["elapsed_ms"], "the new chain has no age yet");
+}
+
+/// Returns a URL that leads to `url`. Its responses stall after so many bytes, until `release`.
+fn stall_responses(url: &str, bytes: u64, release: &Arc<Once>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("it is bound");
+    let (member, release) = (url.trim_start_matches("http://").to_owned(), Arc::clone(release));
+    thread::spawn(move || {
+        thread::scope(|scope| {
+            for client in listener.incoming().flatten() {
+                let server = TcpStream::connect(&member).expect("the member listens");
+                let [mut from, mut to] = [&client, &server].map(|it| it.try_clone().expect("open"));
+                scope.spawn(move || io::copy(&mut from, &mut to));
+                let release = &release;
+                scope.spawn(move || {
+                    io::copy(&mut (&server).take(bytes), &mut &client)?;
+                    release.wait();
+                    io::copy(&mut &server, &mut &client)
+                });
+            }
+        });
+    });
+    format!("http://{address}")
 }
