@@ -45,6 +45,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         "versus" | "growth" | "failover" => (&["etcdd"], Some("bench")),
         // Our `etcdctl` is needed to add members with `quic` URLs, which etcd's `etcdctl` rejects.
         "matrix" => (&["etcdd", "etcdd-etcdctl"], Some("bench/matrix")),
+        // The long run ends by restoring a backup.
+        "kubernetes" if given("--scale") => (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None),
         "kubernetes" => (&["etcdd"], Some("bench/kubernetes")),
         "apiserver" | "commands" | "scaling" | "snapshot" | "rollback" | "audit" | "checks"
         | "targets" | "section" => (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None),

@@ -72,10 +72,7 @@ pub(super) fn long(
     }
     let running = site.secured.cluster.running().into_iter();
     backups += running.map(|position| backups_saved(&mut site, position)).sum::<usize>();
-    runner.add("backups", &[Figure("saved", backups as f64, Goal::Neutral)]);
-    if backups < PERIODS as usize / 2 {
-        runner.fail("backups", "most of them are missing");
-    }
+    report_backups(runner, backups, target.path(), duration)?;
     let latencies = traffic.take_latencies();
     runner.add("writes", &Figure::latencies(&latencies.writes));
     runner.add("writes", &[Figure("failed", latencies.failed_writes as f64, Goal::Neutral)]);
@@ -119,6 +116,29 @@ pub(super) fn large(runner: &mut Runner, side: &Side, workload: &Workload) -> Re
 
 fn seconds(took: Duration) -> Figure {
     Figure("seconds", took.as_secs_f64(), Goal::Cost)
+}
+
+fn report_backups(
+    runner: &mut Runner,
+    saved: usize,
+    target: &Path,
+    duration: Duration,
+) -> Result<(), Broken> {
+    // A member may be deleting files, and those do not count.
+    let times = target.read_dir()?.filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok());
+    let age = times.filter_map(|time| time.elapsed().ok()).max().unwrap_or_default();
+    let figures = [
+        Figure("saved", saved as f64, Goal::Neutral),
+        Figure("age of the oldest, s", age.as_secs_f64(), Goal::Neutral),
+    ];
+    runner.add("backups", &figures);
+    if saved < PERIODS as usize / 2 {
+        runner.fail("backups", "most of them are missing");
+    }
+    if age > duration / 2 {
+        runner.fail("backups", "expired ones are not deleted");
+    }
+    Ok(())
 }
 
 /// Restores the newest backup. The members stop first, so that they do not prune it meanwhile.
