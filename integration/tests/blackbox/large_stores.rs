@@ -122,12 +122,14 @@ pub(crate) fn begin_slow_snapshot(cluster: &mut Cluster) -> usize {
 
 #[test]
 fn a_snapshot_has_no_rate_limit_once_the_quorum_needs_it() {
-    let mut cluster = Cluster::start_with(3, &SLOW_SNAPSHOTS);
-    let leader = begin_slow_snapshot(&mut cluster);
-    write_past_a_trim(&mut cluster.members[leader]);
-    // A busy disk can stall the writes, too.
-    let has_stalled = count_lines(&mut cluster.members[leader], "writes are stalled") > 0;
-    assert!(has_stalled || cluster.members[2].snapshots_applied() == 0);
+    // A busy disk can stall the writes too early, which lifts the limit.
+    let (mut cluster, leader) = eventually(PATIENCE, "a snapshot that stays limited", || {
+        let mut cluster = Cluster::start_with(3, &SLOW_SNAPSHOTS);
+        let leader = begin_slow_snapshot(&mut cluster);
+        write_past_a_trim(&mut cluster.members[leader]);
+        let is_limited = cluster.members[2].snapshots_applied() == 0;
+        is_limited.then_some((cluster, leader)).ok_or("it arrived while the quorum was complete")
+    });
     cluster.members[1 - leader].kill();
     put_megabytes(&cluster.members[leader], 0..1);
 }
