@@ -25,8 +25,12 @@ use tempfile::TempDir;
 use self::layout::{Layout, Printed};
 use crate::wire::Broken;
 
-const PAGES: [&str; 3] =
-    ["benches/PROFILE.md", "benches/README.md", "docs/reference/performance.md"];
+const PAGES: [&str; 4] = [
+    "benches/PROFILE.md",
+    "benches/README.md",
+    "benches/SCALE.md",
+    "docs/reference/performance.md",
+];
 
 const COMMAND: &str = "cargo xtask bench ";
 const END: &str = "<!-- end -->";

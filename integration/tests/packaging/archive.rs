@@ -21,6 +21,7 @@ const CONTENTS: &[&str] = &[
     "THIRD-PARTY-LICENSES",
     "benches/PROFILE.md",
     "benches/README.md",
+    "benches/SCALE.md",
     "benches/etcd.svg",
     "benches/failover.svg",
     "benches/growth.svg",

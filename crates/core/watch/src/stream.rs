@@ -72,7 +72,7 @@ impl Stream {
         self.has_room() && (all.total < all.limit || self.bytes < SHORT_BYTES_MAX)
     }
 
-    /// Whether live events of any size may wait, as in etcd. A compaction does not affect them.
+    /// Whether live events of any size may wait, as in etcd. They then outlast a compaction.
     /// They take at most half of the limit, so that one paused client does not slow the others.
     pub(crate) fn has_room_for_live_events(&self, all: QueuedBytes) -> bool {
         self.responses < RESPONSES_MAX && all.total < all.limit / 2
