@@ -174,11 +174,6 @@ const RARER_TIMES_MAX: u64 = 8;
 fn write_steadily(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Result<usize> {
     let written = file.write(bytes)?;
     let end = file.stream_position()?;
-    if end >= sync_at.load(Relaxed) {
-        let began = Instant::now();
-        file.sync_data()?;
-        sync_at.store(end + bytes_until_sync(began.elapsed()), Relaxed);
-    }
     #[cfg(target_os = "linux")]
     if let Some(to) = passed_multiple(end, written, STEADY_BYTES) {
         // The advice starts the writeback of new pages, and drops those that are on the disk.
@@ -187,6 +182,12 @@ fn write_steadily(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Res
         let length = std::num::NonZero::new(to - from);
         // A file system may refuse this advice. The sync at the end reports failed writes.
         let _ = rustix::fs::fadvise(file, from, length, rustix::fs::Advice::DontNeed);
+    }
+    // After a sync, the advice would drop the new pages, too.
+    if end >= sync_at.load(Relaxed) {
+        let began = Instant::now();
+        file.sync_data()?;
+        sync_at.store(end + bytes_until_sync(began.elapsed()), Relaxed);
     }
     Ok(written)
 }
