@@ -24,7 +24,7 @@ const CLAIM_AGE_MAX_S: i64 = 20 * 60;
 const POLLS_MAX: usize = 120;
 const POLL: Duration = Duration::from_millis(250);
 
-/// Stores a backup whose clock has the time of `began`. [`Saved`] describes `uncompared`.
+/// Stores a backup, and adds the time since `began` to its clock. [`Saved`] describes `uncompared`.
 pub(crate) async fn commit(
     store: &Store,
     mut backup: Manifest,

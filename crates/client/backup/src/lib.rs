@@ -62,7 +62,7 @@ pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
 pub use pending::PendingFile;
 #[doc(hidden)]
-pub use pending::TEMPORARY_PREFIX;
+pub use pending::remove_drafts;
 pub use prune::{Pruned, Retention, prune};
 pub use restore::{HashCheck, RestoreOptions, Restored, restore};
 pub use save::{SaveOptions, Saved, ScheduledSave, save};

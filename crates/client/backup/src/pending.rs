@@ -12,7 +12,7 @@ use tempfile::{NamedTempFile, TempPath};
 use crate::error::Error;
 
 /// The name of each temporary file begins with this text.
-pub const TEMPORARY_PREFIX: &str = "etcdctl-backup-";
+const TEMPORARY_PREFIX: &str = "etcdctl-backup-";
 
 /// Snapshots contain all values and the hashes of passwords, so only their owner may read them.
 const MODE: u32 = 0o600;
@@ -202,6 +202,21 @@ fn bytes_until_sync(took: Duration) -> u64 {
 #[cfg(any(target_os = "linux", test))]
 fn passed_multiple(end: u64, written: usize, step: u64) -> Option<u64> {
     Some(end - end % step).filter(|multiple| *multiple > end - written as u64)
+}
+
+/// Removes the temporary files of backups from a directory, if it exists. Other files stay.
+pub fn remove_drafts(directory: &Path) -> Result<(), Error> {
+    let failed = Error::file("clean", directory);
+    if !directory.try_exists().map_err(&failed)? {
+        return Ok(());
+    }
+    for entry in fs::read_dir(directory).map_err(&failed)? {
+        let entry = entry.map_err(&failed)?;
+        if entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX) {
+            fs::remove_file(entry.path()).map_err(&failed)?;
+        }
+    }
+    Ok(())
 }
 
 /// Makes the creation or the removal of `path` durable, as far as the file system can.

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backup::{BackupKind, Manifest, Retention, SaveOptions, ScheduledSave, Store};
+use backup::{BackupKind, Manifest, Retention, SaveOptions, ScheduledSave, Store, remove_drafts};
 use client::Client;
 use config::BackupConfig;
 use home::{SpaceDemand, SpaceLimits};
@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use upkeep::question::{Answer, Question};
 
-use super::target::{apart, is_directory, newest, open, remove_drafts};
+use super::target::{apart, is_directory, newest, open};
 use super::target_state::TargetState;
 use crate::pilot::Pilot;
 
@@ -147,7 +147,8 @@ impl Schedule {
             ..ScheduledSave::default()
         });
         let own = newest.filter(|newest| is_own(pilot, newest));
-        let due_in = own.as_ref().and_then(|newest| self.learn(pilot, newest));
+        let due_in =
+            own.as_ref().and_then(|newest| self.learn(pilot, newest).or(self.rest(pilot, newest)));
         if due_in.is_some() && !scheduled.is_damaged || !is_in_charge(pilot).await {
             return Ok(due_in);
         }
@@ -210,6 +211,12 @@ impl Schedule {
         self.config.interval.checked_sub(age(backup.time))
     }
 
+    /// The time for which an overdue backup still waits, because it would have to be a full one.
+    fn rest(&self, pilot: &Pilot, newest: &Manifest) -> Option<Duration> {
+        let is_compacted = pilot.handle.peek(|it| it.snapshot.compacted()).0 > newest.revision;
+        self.target.lock().rest(self.began.elapsed()).filter(|_| is_compacted)
+    }
+
     async fn save(
         &self,
         pilot: &Pilot,
@@ -220,7 +227,9 @@ impl Schedule {
         let full_every = FULL_EVERY.min(self.config.keep_for);
         let options =
             SaveOptions { full_every, allow_new_cluster: false, scheduled: Some(scheduled) };
+        let began = self.began.elapsed();
         let saved = backup::save(client, store, options, |_| {}).await?;
+        self.target.lock().saved(began..self.began.elapsed(), self.config.interval);
         let Manifest { number, revision, kind, .. } = saved.backup;
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
         let text = format!("backup {number} was saved, up to revision {revision}");
@@ -331,8 +340,9 @@ fn scratch_directories(pilot: &Pilot) -> (PathBuf, Option<PathBuf>) {
 /// encrypted.
 pub(super) async fn remove_scratch(pilot: &Pilot) {
     let (usual, spill) = scratch_directories(pilot);
-    let removed =
-        apart(async move || [usual].iter().chain(&spill).try_for_each(|it| remove_drafts(it)));
+    let removed = apart(async move || {
+        Ok([usual].iter().chain(&spill).try_for_each(|it| remove_drafts(it))?)
+    });
     if let Err(error) = removed.await {
         warn!("error" = error, "failed to remove the files of an interrupted backup");
     }

@@ -76,18 +76,3 @@ pub(super) fn clear(directory: &std::path::Path) -> Result<(), String> {
     }
     Ok(pki::make_directory(directory)?)
 }
-
-/// Removes the temporary files of backups from a directory, if it exists. An operator's files stay.
-pub(super) fn remove_drafts(directory: &std::path::Path) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("cannot clean {}: {error}", directory.display());
-    if !directory.try_exists().map_err(failed)? {
-        return Ok(());
-    }
-    for entry in std::fs::read_dir(directory).map_err(failed)? {
-        let entry = entry.map_err(failed)?;
-        if entry.file_name().to_string_lossy().starts_with(backup::TEMPORARY_PREFIX) {
-            std::fs::remove_file(entry.path()).map_err(failed)?;
-        }
-    }
-    Ok(())
-}

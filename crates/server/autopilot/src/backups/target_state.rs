@@ -1,5 +1,6 @@
 //! What a member remembers about its target between two rounds. Times are its uptime.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use recovery::retention::VersionTimer;
@@ -21,6 +22,7 @@ pub(super) struct TargetState {
     pub(super) broken_at: Option<Duration>,
     /// The newest backup that the member saw first.
     pub(super) first_seen: Option<u64>,
+    rests_until: Duration,
     prune_at: Duration,
     prune_pause: Duration,
 }
@@ -28,6 +30,17 @@ pub(super) struct TargetState {
 impl TargetState {
     pub(super) fn is_broken(&self, now: Duration) -> bool {
         self.broken_at.is_some_and(|then| now < then + BROKEN_FOR)
+    }
+
+    /// A member rests for as long as a backup took, up to the interval. Full backups of a large
+    /// store would otherwise run without a pause.
+    pub(super) fn saved(&mut self, saving: Range<Duration>, interval: Duration) {
+        self.rests_until = saving.end + saving.end.saturating_sub(saving.start).min(interval);
+    }
+
+    /// The time until the next full backup may begin.
+    pub(super) fn rest(&self, now: Duration) -> Option<Duration> {
+        self.rests_until.checked_sub(now)
     }
 
     pub(super) fn may_prune(&self, now: Duration) -> bool {
@@ -49,6 +62,16 @@ impl TargetState {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_rests_for_as_long_as_a_backup_took_up_to_the_interval() {
+        let (mut state, minute) = (TargetState::default(), Duration::from_mins(1));
+        assert_eq!(state.rest(minute), None);
+        state.saved(minute..3 * minute, 5 * minute);
+        assert_eq!([4, 6].map(|now| state.rest(now * minute)), [Some(minute), None]);
+        state.saved(10 * minute..23 * minute, 5 * minute);
+        assert_eq!([23, 29].map(|now| state.rest(now * minute)), [Some(5 * minute), None]);
+    }
 
     #[test]
     fn pruning_backs_off_to_once_a_day_until_it_succeeds() {
