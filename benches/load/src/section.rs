@@ -14,6 +14,7 @@
 
 mod layout;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -58,17 +59,23 @@ pub struct Section {
 impl Section {
     /// Returns whether all commands have succeeded. Failed measurements are listed in the page.
     pub fn run(&self) -> Result<bool, Broken> {
+        let mut tables = BTreeMap::new();
         for page in PAGES {
-            let path = self.root.join(page);
-            for slot in slots(&read(&path)?)? {
-                match &self.name {
-                    Some(name) if *name == slot.name => return self.fill(&path, &slot),
-                    Some(_) => {}
-                    None => println!("{:<12} {page}: {}", slot.name, slot.commands.join("; ")),
+            for slot in slots(&read(&self.root.join(page))?)? {
+                if let Some((_, twin)) = tables.insert(slot.name.clone(), (page, slot)) {
+                    return Err(Broken(format!("two tables are named {}", twin.name)));
                 }
             }
         }
-        self.name.as_ref().map_or(Ok(true), |name| Err(Broken(format!("no table is named {name}"))))
+        let Some(name) = &self.name else {
+            for (name, (page, slot)) in tables {
+                println!("{name:<12} {page}: {}", slot.commands.join("; "));
+            }
+            return Ok(true);
+        };
+        let unknown = || Broken(format!("no table is named {name}"));
+        let (page, slot) = tables.get(name).ok_or_else(unknown)?;
+        self.fill(&self.root.join(page), slot)
     }
 
     fn fill(&self, page: &Path, slot: &Slot) -> Result<bool, Broken> {
