@@ -26,6 +26,10 @@ const SAMPLES_PER_PERIOD: u32 = 10;
 /// Each third of a long run has one rolling restart, so that the thirds can be compared.
 const PERIODS_PER_RESTART: u32 = PERIODS / 3;
 
+/// Backups are kept for two periods, and expire with their chain. A chain grows for two periods,
+/// and the full backup after it can take three, with the pause before it.
+const KEPT_PERIODS_MAX: u32 = 7;
+
 const LARGE_MEMORY_MIB: usize = 4 << 10;
 
 const BACKUP_SAVED: &str = "saved a backup";
@@ -72,13 +76,20 @@ pub(super) fn long(
     }
     let running = site.secured.cluster.running().into_iter();
     backups += running.map(|position| backups_saved(&mut site, position)).sum::<usize>();
-    report_backups(runner, backups, target.path(), duration)?;
     let latencies = traffic.take_latencies();
     runner.add("writes", &Figure::latencies(&latencies.writes));
     runner.add("writes", &[Figure("failed", latencies.failed_writes as f64, Goal::Neutral)]);
     report_growth(runner, &samples, duration);
     traffic.finish(&mut site)?;
-    verify_backup(side, &mut site, target.path())
+    // The members stop first, so that they do not prune the backups meanwhile.
+    let endpoints = site.secured.cluster.endpoints();
+    for position in site.secured.cluster.running() {
+        site.member(position).terminate();
+    }
+    report_backups(runner, backups, target.path(), period)?;
+    let etcdctl = Etcdctl { path: side.tool("etcdctl"), endpoints, flags: Vec::new() };
+    let verify = ["backup", "verify", &target.path().to_string_lossy()];
+    etcdctl.attempt(&verify).map(drop).map_err(Broken)
 }
 
 pub(super) fn large(runner: &mut Runner, side: &Side, workload: &Workload) -> Result<(), Broken> {
@@ -122,33 +133,32 @@ fn report_backups(
     runner: &mut Runner,
     saved: usize,
     target: &Path,
-    duration: Duration,
+    period: Duration,
 ) -> Result<(), Broken> {
-    // A member may be deleting files, and those do not count.
-    let times = target.read_dir()?.filter_map(|entry| entry.ok()?.metadata().ok()?.modified().ok());
-    let age = times.filter_map(|time| time.elapsed().ok()).max().unwrap_or_default();
+    let mut times = Vec::new();
+    for entry in target.read_dir()? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|extension| extension == "json") {
+            times.push(entry.metadata()?.modified()?);
+        }
+    }
+    let (oldest, newest) = (times.iter().min(), times.iter().max());
+    let span = newest.zip(oldest).and_then(|(newest, oldest)| newest.duration_since(*oldest).ok());
+    let span = span.ok_or_else(|| Broken("the target has no backup".to_owned()))?;
     let figures = [
         Figure("saved", saved as f64, Goal::Neutral),
-        Figure("age of the oldest, s", age.as_secs_f64(), Goal::Neutral),
+        Figure("kept", times.len() as f64, Goal::Neutral),
+        Figure("oldest to newest, s", span.as_secs_f64(), Goal::Neutral),
     ];
     runner.add("backups", &figures);
-    if saved < PERIODS as usize / 2 {
+    // A full backup can take more than a period, and the member then rests for another one.
+    if saved < PERIODS as usize / 3 {
         runner.fail("backups", "most of them are missing");
     }
-    if age > duration / 2 {
+    if times.len() >= saved || span > period * KEPT_PERIODS_MAX {
         runner.fail("backups", "expired ones are not deleted");
     }
     Ok(())
-}
-
-/// Restores the newest backup. The members stop first, so that they do not prune it meanwhile.
-fn verify_backup(side: &Side, site: &mut Site, target: &Path) -> Result<(), Broken> {
-    let endpoints = site.secured.cluster.endpoints();
-    let etcdctl = Etcdctl { path: side.tool("etcdctl"), endpoints, flags: Vec::new() };
-    for position in site.secured.cluster.running() {
-        site.member(position).terminate();
-    }
-    etcdctl.attempt(&["backup", "verify", &target.to_string_lossy()]).map(drop).map_err(Broken)
 }
 
 /// The backups that a member has saved since its last start.
