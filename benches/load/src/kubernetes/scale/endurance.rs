@@ -151,8 +151,7 @@ fn report_backups(
         Figure("oldest to newest, s", span.as_secs_f64(), Goal::Neutral),
     ];
     runner.add("backups", &figures);
-    // A full backup can take more than a period, and the member then rests for another one.
-    if saved < PERIODS as usize / 3 {
+    if saved < PERIODS as usize / 2 {
         runner.fail("backups", "most of them are missing");
     }
     if times.len() >= saved || span > period * KEPT_PERIODS_MAX {
