@@ -147,8 +147,9 @@ impl Schedule {
             ..ScheduledSave::default()
         });
         let own = newest.filter(|newest| is_own(pilot, newest));
-        let due_in =
-            own.as_ref().and_then(|newest| self.learn(pilot, newest).or(self.rest(pilot, newest)));
+        let due_in = own
+            .as_ref()
+            .and_then(|newest| self.learn(pilot, newest).or_else(|| self.pause(pilot, newest)));
         if due_in.is_some() && !scheduled.is_damaged || !is_in_charge(pilot).await {
             return Ok(due_in);
         }
@@ -212,9 +213,11 @@ impl Schedule {
     }
 
     /// The time for which an overdue backup still waits, because it would have to be a full one.
-    fn rest(&self, pilot: &Pilot, newest: &Manifest) -> Option<Duration> {
-        let is_compacted = pilot.handle.peek(|it| it.snapshot.compacted()).0 > newest.revision;
-        self.target.lock().rest(self.began.elapsed()).filter(|_| is_compacted)
+    fn pause(&self, pilot: &Pilot, newest: &Manifest) -> Option<Duration> {
+        let compacted = pilot.handle.peek(|it| it.snapshot.compacted()).0;
+        let pause = self.target.lock().pause(self.began.elapsed(), newest.revision, compacted)?;
+        info!("delay" = ?pause, "delaying a full backup, because the last backup has just ended");
+        Some(pause)
     }
 
     async fn save(

@@ -22,7 +22,7 @@ pub(super) struct TargetState {
     pub(super) broken_at: Option<Duration>,
     /// The newest backup that the member saw first.
     pub(super) first_seen: Option<u64>,
-    rests_until: Duration,
+    paused_until: Duration,
     prune_at: Duration,
     prune_pause: Duration,
 }
@@ -32,15 +32,16 @@ impl TargetState {
         self.broken_at.is_some_and(|then| now < then + BROKEN_FOR)
     }
 
-    /// A member rests for as long as a backup took, up to the interval. Full backups of a large
-    /// store would otherwise run without a pause.
+    /// Starts a pause that is as long as the backup took, up to the interval. Full backups of a
+    /// large store would otherwise run back to back.
     pub(super) fn saved(&mut self, saving: Range<Duration>, interval: Duration) {
-        self.rests_until = saving.end + saving.end.saturating_sub(saving.start).min(interval);
+        self.paused_until = saving.end + saving.end.saturating_sub(saving.start).min(interval);
     }
 
-    /// The time until the next full backup may begin.
-    pub(super) fn rest(&self, now: Duration) -> Option<Duration> {
-        self.rests_until.checked_sub(now)
+    /// The remaining pause. It only delays a backup that must be a full one because the history
+    /// after the `saved` revision is compacted.
+    pub(super) fn pause(&self, now: Duration, saved: i64, compacted: i64) -> Option<Duration> {
+        self.paused_until.checked_sub(now).filter(|_| compacted > saved)
     }
 
     pub(super) fn may_prune(&self, now: Duration) -> bool {
@@ -64,13 +65,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_rests_for_as_long_as_a_backup_took_up_to_the_interval() {
+    fn a_full_backup_waits_as_long_as_the_last_backup_took_up_to_the_interval() {
         let (mut state, minute) = (TargetState::default(), Duration::from_mins(1));
-        assert_eq!(state.rest(minute), None);
+        assert_eq!(state.pause(minute, 7, 8), None);
         state.saved(minute..3 * minute, 5 * minute);
-        assert_eq!([4, 6].map(|now| state.rest(now * minute)), [Some(minute), None]);
+        assert_eq!([4, 6].map(|now| state.pause(now * minute, 7, 8)), [Some(minute), None]);
         state.saved(10 * minute..23 * minute, 5 * minute);
-        assert_eq!([23, 29].map(|now| state.rest(now * minute)), [Some(5 * minute), None]);
+        assert_eq!([23, 29].map(|now| state.pause(now * minute, 7, 8)), [Some(5 * minute), None]);
+    }
+
+    #[test]
+    fn an_incremental_backup_does_not_wait() {
+        let (mut state, minute) = (TargetState::default(), Duration::from_mins(1));
+        state.saved(minute..3 * minute, 5 * minute);
+        let pauses = [0, 7, 8].map(|compacted| state.pause(4 * minute, 7, compacted));
+        assert_eq!(pauses, [None, None, Some(minute)]);
     }
 
     #[test]
