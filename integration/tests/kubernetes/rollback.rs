@@ -1,13 +1,18 @@
 //! A deleted namespace is found in the audit log and brought back, while etcdd and the API server
 //! keep running. The commands are those of `docs/operations/rollback.md`.
 
+use std::collections::BTreeSet;
+
 use integration::eventually;
 use rustix::process::Signal;
+use serde_json::Value;
 
 use crate::kubelet::{API_SERVER, ETCD};
 use crate::node::{Node, STEP_TIMEOUT, finish};
 use crate::steps::{ControlPlane, etcdctl};
 
+const CONFIG_MAPS: usize = 1_000;
+const CONFIG_MAPS_PATH: &str = "/api/v1/namespaces/many/configmaps";
 const MANAGER: &str = "kube-controller-manager";
 const GUIDE: &str = include_str!("../../../docs/operations/rollback.md");
 const OBJECTS: &str = "get -n shop configmaps,secrets,serviceaccounts,deployments,replicasets,pods \
@@ -65,6 +70,55 @@ fn a_deleted_namespace_returns_from_the_history_and_from_an_encrypted_backup() {
         assert_eq!(node.run(&node.kubectl(OBJECTS)), objects);
     }
     assert!(!plane.first().pod(ETCD).has_ended() && !plane.first().pod(API_SERVER).has_ended());
+}
+
+#[test]
+fn every_list_plus_its_watch_is_complete_during_a_rollback_of_1000_objects() {
+    let mut plane = ControlPlane::prepare(1);
+    for component in [ETCD, API_SERVER] {
+        plane.first().start(component);
+        plane.first().wait_until_ready(component);
+    }
+    let node = plane.node(0);
+    let manifest =
+        |at| format!("---\n{{apiVersion: v1, kind: ConfigMap, metadata: {{name: c{at}}}}}\n");
+    node.write("/run/objects.yaml", String::from_iter((0..CONFIG_MAPS).map(manifest)));
+    node.run(&node.kubectl("create namespace many"));
+    node.run(&node.kubectl("create -n many -f /run/objects.yaml"));
+    let revision = shell(node, "etcdctl get k -w json | jq .header.revision");
+    node.run(&node.kubectl(&format!("delete --raw {CONFIG_MAPS_PATH}")));
+
+    let rollback = format!("etcdctl rollback --yes --rev {revision} /registry/configmaps/many/");
+    let lists = std::thread::scope(|scope| {
+        let rolling_back = scope.spawn(|| shell(node, &rollback));
+        let mut lists = Vec::new();
+        while !rolling_back.is_finished() {
+            lists.push(list_config_maps(node));
+        }
+        lists
+    });
+    let partial = lists.iter().filter(|(names, _)| (1..CONFIG_MAPS).contains(&names.len()));
+    assert_ne!(partial.clone().count(), 0, "no list overlaps the rollback");
+    for (names, version) in partial {
+        let path = format!("{CONFIG_MAPS_PATH}?watch=1&resourceVersion={version}");
+        let watch = node.spawn(node.kubectl(&format!("get --raw {path}")).split_whitespace());
+        eventually(STEP_TIMEOUT, "the rest of the objects", || {
+            let events = watch.lines().into_iter().filter_map(|it| serde_json::from_str(&it).ok());
+            let mut all = names.clone();
+            all.extend(events.map(|event: Value| event["object"]["metadata"]["name"].to_string()));
+            let counts = format!("{} listed, {} with the watch", names.len(), all.len());
+            if all.len() == CONFIG_MAPS { Ok(()) } else { Err(counts) }
+        });
+    }
+}
+
+/// The names in a consistent list, and its resource version.
+fn list_config_maps(node: &Node) -> (BTreeSet<String>, String) {
+    let list = node.run(&node.kubectl(&format!("get --raw {CONFIG_MAPS_PATH}")));
+    let list: Value = serde_json::from_str(&list).expect("it is JSON");
+    let items = list["items"].as_array().expect("it is a list").iter();
+    let version = list["metadata"]["resourceVersion"].as_str().expect("it is text");
+    (items.map(|item| item["metadata"]["name"].to_string()).collect(), version.to_owned())
 }
 
 fn start_manager(plane: &mut ControlPlane) {

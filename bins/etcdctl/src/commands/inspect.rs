@@ -96,3 +96,19 @@ fn unread(error: ReadError) -> Failure {
 fn explained(what: &str, failure: Failure) -> Failure {
     Failure { message: failure.message.map(|why| format!("{what}: {why}")), ..failure }
 }
+
+/// Says how Kubernetes objects are written, and warns about those that may become unreadable.
+fn announce_objects(
+    call: &Call,
+    client: &client::Client,
+    objects: u64,
+    keys: &tools::inspect::EncryptionKeys,
+) -> Result<(), Failure> {
+    if objects > 0 {
+        eprintln!("Kubernetes objects: {objects}; each gets a revision of its own");
+    }
+    for warning in call.wait(keys.warnings(client))? {
+        eprintln!("Warning: {warning}");
+    }
+    Ok(())
+}

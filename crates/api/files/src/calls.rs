@@ -2,11 +2,12 @@
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::{
-    ETCD_VERSION, Reason, etcdserverpb as pb, inspectpb, repairpb, v3electionpb, v3lockpb,
+    ETCD_VERSION, Reason, etcdserverpb as pb, historypb, inspectpb, repairpb, v3electionpb,
+    v3lockpb,
 };
 use services::{
-    Auth, Caller, Cluster, Election, Health, Inspect, Lease, Lock, Maintenance, Messages, Repair,
-    Status, Watch, async_trait, status,
+    Auth, Caller, Cluster, Election, Health, History, Inspect, Lease, Lock, Maintenance, Messages,
+    Repair, Status, Watch, async_trait, status,
 };
 use state::read;
 use units::{LeaseId, Revision, Time};
@@ -64,6 +65,21 @@ refusing! {
         let ids = self.machine().leases();
         let leases = ids.into_iter().map(|LeaseId(id)| pb::LeaseStatus { id }).collect();
         Ok(pb::LeaseLeasesResponse { header: self.header(), leases })
+    }
+}
+
+#[async_trait]
+impl History for Store {
+    /// A file has a timeline, but no times.
+    async fn revision_times(
+        &self,
+        _: &Caller,
+        _: historypb::TimesRequest,
+    ) -> Result<historypb::TimesResponse, Status> {
+        Ok(proto::message!(historypb::TimesResponse {
+            header: self.header(),
+            timeline: self.published().timeline().to_string()
+        }))
     }
 }
 

@@ -100,5 +100,8 @@ fn open(
 ) -> Result<Services, Error> {
     let scratch = Scratch::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
     let copy = copy(&Parts::compiled_in(), &scratch.data()).map_err(of_datadir)?;
-    Ok(Services::of(Arc::new(Store::new(source, copy, scratch))))
+    let store = Arc::new(Store::new(source, copy, scratch));
+    let mut services = Services::of(Arc::clone(&store));
+    services.history = store;
+    Ok(services)
 }

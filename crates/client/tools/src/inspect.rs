@@ -6,6 +6,7 @@
 
 mod cursor;
 mod diff;
+mod encryption_keys;
 mod error;
 mod export;
 mod history;
@@ -19,6 +20,7 @@ mod usage;
 
 pub use self::cursor::{KeyScope, View};
 pub use self::diff::{Change, Diff, DiffOptions};
+pub use self::encryption_keys::EncryptionKeys;
 pub use self::error::{ImportError, LineError, LineProblem, ReadError, TopError};
 pub use self::export::Export;
 pub use self::history::{History, HistoryError, HistoryItem};

@@ -50,6 +50,7 @@ fn keys_move_to_etcd_and_a_repeated_import_writes_nothing() {
 #[test]
 fn old_revisions_are_compared_and_exported() {
     let (_cluster, ctl) = etcdd();
+    // The pod gets a revision of its own.
     fill(&ctl, [("a", POD), ("b", "1"), ("c", "1"), ("same", "1")]);
     ctl.run(&["del", "a"]);
     ctl.run(&["put", "same", "1"]);
@@ -59,18 +60,18 @@ fn old_revisions_are_compared_and_exported() {
     ctl.run_with_input(&["import", "-"], quoted);
     let all = "- a  (Pod shop/web)  [34 B]\n~ b  [1 B -> 1 B]\n\
                ~ c  [1 B -> 1 B, lease 0000000000000007]\n+ z  [0 B]\n";
-    assert_eq!(ctl.run(&["diff", "--from-rev=2"]), all);
-    assert_eq!(ctl.run(&["diff", "c", "--from-rev=2", "--ignore-leases"]), "");
-    assert_eq!(ctl.run(&["diff", "--from-rev=3", "--to-rev=4"]), "");
+    assert_eq!(ctl.run(&["diff", "--from-rev=3"]), all);
+    assert_eq!(ctl.run(&["diff", "c", "--from-rev=3", "--ignore-leases"]), "");
+    assert_eq!(ctl.run(&["diff", "--from-rev=4", "--to-rev=5"]), "");
     let removed = json!({"change": "removed", "key": "z", "old_bytes": 0, "old_value": ""});
-    assert_eq!(rows(&ctl, &["diff", "z", "--to-rev=2", "--values"]), [removed]);
+    assert_eq!(rows(&ctl, &["diff", "z", "--to-rev=3", "--values"]), [removed]);
 
     ctl.run(&["lease", "revoke", "7"]);
-    let old = ctl.run(&["export", "c", "--rev=6"]);
+    let old = ctl.run(&["export", "c", "--rev=7"]);
     assert!(ctl.run_with_input(&["import", "-"], &old).contains("1 expired"));
     assert!(ctl.run_with_input(&["import", "-", "--ignore-leases"], &old).contains("1 created"));
-    ctl.run(&["compaction", "4"]);
-    fails(&ctl, &["diff", "--from-rev=2"], "has been compacted");
+    ctl.run(&["compaction", "5"]);
+    fails(&ctl, &["diff", "--from-rev=3"], "has been compacted");
 }
 
 #[test]

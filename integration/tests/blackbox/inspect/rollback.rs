@@ -107,6 +107,9 @@ fn leased_keys_are_listed_and_never_outlive_their_lease() {
     run(&ctl, "del /alive");
     ctl.run(&["lease", "revoke", &ended]);
     assert_eq!(run(&ctl, "rollback / --rev=3 -y")[0].matches("(leased;").count(), 2);
+    run(&ctl, "put /plain 1");
+    let [_, said] = run(&ctl, "rollback / --prefix --rev=3 -y");
+    assert!(said.contains("1 written, 0 already done, 2 left alone"), "{said}");
     let output = ctl.output(&["rollback", "/", "--rev=3", "-y", "--include-leased"], "");
     assert_eq!(output.stdout, b"restore  /alive\nskip     /ended  (its lease has ended)\n");
     assert_eq!(output.status.code(), Some(1));
@@ -206,6 +209,109 @@ fn the_keys_reveal_a_plan_or_a_snapshot_of_another_history() {
     fails(&ctl, &["rollback", "-y", "--resume", &plan], "another cluster");
     fails(&ctl, &["rollback", "k", "-y", "--from-snapshot", &db], "pass --other-history");
     assert_eq!(contents(&ctl), "k new");
+}
+
+#[test]
+fn a_snapshot_of_another_cluster_is_used_only_on_request() {
+    for [(staging, other), (_cluster, ctl)] in [[etcdd(), etcdd()], [etcd(&[]), etcd(&[])]] {
+        let db = staging.path().join("db").display().to_string();
+        run(&other, &format!("snapshot save {db}"));
+        run(&ctl, "put /app/k precious");
+        let rollback = ["rollback", "/app/", "-y", "--from-snapshot", &db, "--other-history"];
+        fails(&ctl, &rollback[..5], "pass --other-history");
+        assert_eq!(contents(&ctl), "/app/k precious");
+        ctl.run(&rollback);
+        assert_eq!(contents(&ctl), "");
+    }
+}
+
+#[test]
+fn a_quota_does_not_block_a_rollback_whose_result_fits() {
+    for prefix in ["/t/", "/registry/t/"] {
+        let (cluster, ctl) = etcdd();
+        let fill_with = |letter: char| {
+            fill(&ctl, (0..30).map(|at| (format!("{prefix}{letter}{at}"), "v")));
+            contents(&ctl)
+        };
+        let before = fill_with('a');
+        let deleted = ctl.json(&["del", "/", "--prefix"])["header"]["revision"].as_i64();
+        let revision = deleted.expect("a number") - 1;
+        fill_with('b');
+        run(&ctl, &format!("quota set {prefix} --keys=30"));
+        let file = cluster.path().join("plan").display().to_string();
+        run(&ctl, &format!("rollback / --rev={revision} -y --max-txn-ops=8 --plan-file={file}"));
+        assert_eq!(contents(&ctl), before);
+    }
+}
+
+/// The number of keys that each revision has written last, oldest revision first.
+fn keys_per_revision(ctl: &Etcdctl) -> Vec<usize> {
+    let mut counts = std::collections::BTreeMap::<i64, usize>::new();
+    for record in ctl.json(&["get", "", "--prefix"])["kvs"].as_array().expect("there are keys") {
+        *counts.entry(record["mod_revision"].as_i64().expect("a number")).or_default() += 1;
+    }
+    counts.into_values().collect()
+}
+
+#[test]
+fn each_kubernetes_object_gets_a_revision_and_other_keys_share_one() {
+    let (cluster, ctl) = etcdd();
+    let custom = r#"{"apiVersion":"a/v1","kind":"A","metadata":{"name":"a"}}"#;
+    let objects = [("/b/a", custom), ("/b/b", "k8s:enc:aescbc:v1:k:x"), ("/registry/a", "v")];
+    for (key, value) in [("/a", "v"), ("/c", "v"), ("/z", "v")].into_iter().chain(objects) {
+        ctl.run(&["put", key, value]);
+    }
+    let ([exported, _], before) = (run(&ctl, "export"), contents(&ctl));
+    run(&ctl, "del / --prefix");
+    let file = cluster.path().join("plan").display().to_string();
+    let [_, said] = run(&ctl, &format!("rollback / --rev=7 -y --plan-file={file}"));
+    assert!(said.contains("Kubernetes objects: 3;") && said.contains("share one"), "{said}");
+    assert_eq!((keys_per_revision(&ctl), contents(&ctl)), (vec![3, 1, 1, 1], before));
+
+    run(&ctl, "del / --prefix");
+    let said = String::from_utf8(ctl.output(&["import", "-"], &exported).stderr).expect("text");
+    assert!(said.contains("Kubernetes objects: 3;"), "{said}");
+    assert_eq!(keys_per_revision(&ctl), [1, 1, 1, 3]);
+}
+
+#[test]
+fn a_plan_warns_about_an_encryption_key_that_no_current_object_uses() {
+    let (_cluster, ctl) = etcdd();
+    let put = |key: &str, value: &str| run(&ctl, &format!("put /registry/{key} {value}"));
+    let warnings = |revision: i64| {
+        let [_, said] =
+            run(&ctl, &format!("rollback /registry/secrets/ --dry-run --rev={revision}"));
+        String::from_iter(said.lines().filter(|line| line.starts_with("Warning")))
+    };
+    for value in ["plain", "k8s:enc:aescbc:v1:old:1", "k8s:enc:aescbc:v1:new:1"] {
+        put("secrets/shop/login", value);
+    }
+    put("secrets/shop/login", "k8s:enc:aescbc:v1:new:2");
+    assert!(warnings(2).contains("are not encrypted"));
+    assert!(warnings(3).contains("the key aescbc:v1:old, which no current object"));
+    assert_eq!(warnings(4), "");
+
+    run(&ctl, "del /registry/secrets/ --prefix");
+    put("configmaps/shop/prices", "k8s:enc:aescbc:v1:new:3");
+    assert!(warnings(3).contains("aescbc:v1:old"));
+    assert_eq!([warnings(2), warnings(4)], ["", ""]);
+}
+
+#[test]
+fn a_plan_of_release_0_1_4_is_resumed_where_it_has_stopped() {
+    let (cluster, ctl) = etcdd();
+    let released = Server::of_release(integration::Release::V0_1_4);
+    let former = Etcdctl { path: released.beside("etcdctl"), ..ctl.clone() };
+    fill(&ctl, (0..6).map(|at| (format!("/{at}"), "v")));
+    for line in ["del / --prefix", "put /later v", "quota set / --keys=3"] {
+        run(&ctl, line);
+    }
+    let file = cluster.path().join("plan").display().to_string();
+    let rollback = ["rollback", "/", "--rev=2", "-y", "--max-txn-ops=2", "--plan-file", &file];
+    fails(&former, &rollback, "Stopped: 2 written");
+    run(&ctl, "quota delete /");
+    let [_, said] = run(&ctl, &format!("rollback -y --resume={file}"));
+    assert!(said.contains("5 written, 0 already done, 0 left alone"), "{said}");
 }
 
 #[test]

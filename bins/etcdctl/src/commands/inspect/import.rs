@@ -8,7 +8,7 @@ use tools::inspect::{
     self, Cell, CheckedInput, ImportError, ImportOptions, Imported, LineError, LineProblem,
 };
 
-use super::explained;
+use super::{announce_objects, explained};
 use crate::call::{Call, cause};
 use crate::commands::path;
 use crate::commands::report::Report;
@@ -30,13 +30,15 @@ pub(crate) fn import(call: &Call) -> Result<(), Failure> {
     if input.is_empty() {
         eprintln!("Warning: the input contains no keys");
     }
+    let client = call.client()?;
+    announce_objects(call, &client, input.kubernetes_objects(), input.encryption_keys())?;
     let is_dry = call.flags.bool("dry-run");
     let mut options = ImportOptions::default();
     options.is_dry_run = is_dry;
     options.ignores_leases = call.flags.bool("ignore-leases");
     options.keeps_existing = call.flags.bool("keep-existing");
     let Imported { created, updated, unchanged, expired, .. } =
-        call.wait(inspect::import(&call.client()?, input, options))?.map_err(failure_of)?;
+        call.wait(inspect::import(&client, input, options))?.map_err(failure_of)?;
     let simple = format!(
         "{}: {created} created, {updated} updated, {unchanged} unchanged, {expired} expired",
         if is_dry { "Dry run" } else { "Imported" }

@@ -8,11 +8,13 @@ use std::num::NonZero;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{self, Path, PathBuf};
 
-use tools::inspect::rollback::Plan;
+use client::Client;
+use tools::inspect::EncryptionKeys;
+use tools::inspect::rollback::{Plan, RollbackError};
 
 use self::output::{Output, Tally};
 use self::planning::{cluster_client, failure_of, text_flag};
-use super::{explained, if_inspect, number};
+use super::{announce_objects, explained, if_inspect, number};
 use crate::call::Call;
 use crate::command::Command;
 use crate::commands::backup::S3_FLAGS;
@@ -38,7 +40,7 @@ pub(crate) const COMMAND: Command<Call> = Command::new(
 .flags(&FLAGS)
 .shared(&S3_FLAGS);
 
-static FLAGS: [Flag; 18] = [
+static FLAGS: [Flag; 19] = [
     Flag::new("all", FlagType::Bool, "roll back the whole keyspace"),
     Flag::new("deleted-only", FlagType::Bool, "restore deleted keys, and change no existing key"),
     Flag::new("dry-run", FlagType::Bool, "list the whole plan, and change no key"),
@@ -60,6 +62,7 @@ static FLAGS: [Flag; 18] = [
         "accept a backup or snapshot of another cluster or history",
     ),
     Flag::new("plan-file", FlagType::String, "save the plan to this new file, also in a dry run"),
+    Flag::new("prefix", FlagType::Bool, "treat the arguments as prefixes, which is the default"),
     Flag::new("resume", FlagType::String, "apply the rest of the plan in this file"),
     Flag::new("rev", FlagType::Int, "revision to return to"),
     times::TIME,
@@ -96,13 +99,7 @@ fn rollback(call: &Call) -> Result<(), Failure> {
         return tally.require_complete();
     }
     let is_atomic = plan.is_atomic(txn_ops_max);
-    eprintln!(
-        "{}",
-        match is_atomic {
-            true => "These writes are atomic: they fit one transaction",
-            false => "These writes are not atomic: clients will see them in several transactions",
-        }
-    );
+    announce(call, &client, &mut plan, txn_ops_max)?;
     if call.flags.bool("dry-run") {
         if wanted.is_some() {
             let file = save(&mut plan, wanted)?;
@@ -135,6 +132,32 @@ fn rollback(call: &Call) -> Result<(), Failure> {
         eprintln!("To retry, replace --time with --rev {}", plan.target_revision());
     }
     conclude(call, applied, &tally, file.as_deref())
+}
+
+/// Says how the plan is written.
+fn announce(
+    call: &Call,
+    client: &Client,
+    plan: &mut Plan,
+    txn_ops_max: NonZero<usize>,
+) -> Result<(), Failure> {
+    let (objects, mut keys) = (plan.kubernetes_objects(), EncryptionKeys::default());
+    if plan.is_atomic(txn_ops_max) {
+        eprintln!("These writes are atomic: they fit one transaction");
+    } else {
+        eprintln!("These writes are not atomic: clients will see them in several transactions");
+        if plan.writes() > objects && plan.others_fit(txn_ops_max) {
+            eprintln!("The keys that do not belong to Kubernetes share one transaction");
+        }
+    }
+    let listed = plan.for_each::<RollbackError>(|step| {
+        if let Some(target) = step.target.as_ref().filter(|_| step.is_write()) {
+            keys.add(&step.key, &target.value);
+        }
+        Ok(())
+    });
+    listed.map_err(failure_of)?;
+    announce_objects(call, client, objects, &keys)
 }
 
 /// Prints the result, and the commands that undo and continue it.

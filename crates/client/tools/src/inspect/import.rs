@@ -1,7 +1,8 @@
 //! Writes the keys in a file of JSON lines.
 //!
 //! All lines are checked before the first write. Only keys that differ are written, so a repeated
-//! import changes nothing, and completes an interrupted one.
+//! import changes nothing, and completes an interrupted one. Each Kubernetes object gets a revision
+//! of its own.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
@@ -11,7 +12,9 @@ use client::{Client, Code, Compare, Error, Get, Put, Reason, Relation, Txn};
 use proto::etcdserverpb::response_op::Response;
 use tempfile::SpooledTempFile;
 
+use super::encryption_keys::EncryptionKeys;
 use super::error::{ImportError, LineError, LineProblem};
+use super::kubernetes::is_object;
 use super::lines::{Lines, Record};
 
 /// Keys in a transaction: the default of `--max-txn-ops`.
@@ -56,6 +59,8 @@ pub struct CheckedInput {
     copy: SpooledTempFile,
     record_bytes_max: usize,
     is_empty: bool,
+    objects: u64,
+    encryption_keys: EncryptionKeys,
 }
 
 impl CheckedInput {
@@ -70,11 +75,16 @@ impl CheckedInput {
         let mut copy = BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX));
         let (mut invalid, mut last, mut is_sorted, mut copied) =
             (Vec::new(), Bytes::new(), true, 0);
+        let (mut objects, mut encryption_keys) = (0, EncryptionKeys::default());
         while invalid.len() < INVALID_LINES_MAX
             && let Some(outcome) = lines.next()?
         {
             match outcome {
-                Ok(record) => (is_sorted, last) = (is_sorted && last < record.key, record.key),
+                Ok(record) => {
+                    objects += u64::from(is_object(&record.key, &record.value));
+                    encryption_keys.add(&record.key, &record.value);
+                    (is_sorted, last) = (is_sorted && last < record.key, record.key);
+                }
                 Err(error) => invalid.push(error),
             }
             // Empty lines are kept, so that the copy has the same line numbers.
@@ -86,7 +96,8 @@ impl CheckedInput {
             return Err(ImportError::Invalid(invalid));
         }
         let copy = copy.into_inner().map_err(|error| ImportError::Copy(error.into_error()))?;
-        let mut checked = Self { copy, record_bytes_max, is_empty: copied == 0 };
+        let mut checked =
+            Self { copy, record_bytes_max, is_empty: copied == 0, objects, encryption_keys };
         if !is_sorted {
             checked.refuse_repeated_keys()?;
         }
@@ -96,6 +107,16 @@ impl CheckedInput {
     /// Whether the input contains no keys.
     pub fn is_empty(&self) -> bool {
         self.is_empty
+    }
+
+    /// The number of Kubernetes objects.
+    pub fn kubernetes_objects(&self) -> u64 {
+        self.objects
+    }
+
+    /// The keys with which those objects are encrypted.
+    pub fn encryption_keys(&self) -> &EncryptionKeys {
+        &self.encryption_keys
     }
 
     /// A key with two values would be written in every run. Only unsorted input needs memory for
@@ -136,6 +157,10 @@ pub async fn import(
         record.lease.take_if(|_| options.ignores_leases);
         if record.lease.is_some_and(|lease| lease.ttl_s == 0) {
             import.tally.expired += 1;
+            continue;
+        }
+        if is_object(&record.key, &record.value) {
+            import.write(&[(lines.number, record)]).await?;
             continue;
         }
         if batch.len() == BATCH_KEYS_MAX || bytes + record.size() > BATCH_BYTES_MAX {

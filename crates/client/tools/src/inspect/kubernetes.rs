@@ -7,6 +7,15 @@ use serde::Deserialize;
 /// Longer descriptions are not from Kubernetes, whose names have at most 253 bytes.
 const DESCRIPTION_BYTES_MAX: usize = 512;
 
+/// The prefix of the API server's keys, unless `--etcd-prefix` changes it.
+const KEY_PREFIX: &[u8] = b"/registry/";
+
+/// The first bytes of an encrypted value.
+pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
+
+/// The first bytes of values in protobuf, in CBOR, and with encryption.
+const VALUE_PREFIXES: [&[u8]; 3] = [b"k8s\0", b"\xd9\xd9\xf7", ENCRYPTED];
+
 /// Kubernetes' `runtime.Unknown`, the envelope of every object in protobuf.
 #[derive(Message)]
 struct Envelope {
@@ -47,9 +56,17 @@ struct CustomResource {
     metadata: Metadata,
 }
 
+/// Whether a key belongs to Kubernetes. The API server's watch cache assumes that a revision
+/// changes one object, so such keys must not share a transaction.
+pub(super) fn is_object(key: &[u8], value: &Bytes) -> bool {
+    key.starts_with(KEY_PREFIX)
+        || VALUE_PREFIXES.iter().any(|prefix| value.starts_with(prefix))
+        || describe(value).is_some()
+}
+
 /// The kind and the name of an object, such as `Pod default/web`. The text is not escaped.
 pub fn describe(value: &Bytes) -> Option<String> {
-    let description = if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
+    let description = if let Some(rest) = value.strip_prefix(ENCRYPTED) {
         let provider = &rest[..rest.iter().position(|byte| *byte == b':')?];
         format!("encrypted with {}", str::from_utf8(provider).ok()?)
     } else if let Some(rest) = value.strip_prefix(b"k8s\0") {

@@ -11,6 +11,7 @@
 
 mod apply;
 mod file;
+mod order;
 mod plan;
 
 use std::io;
@@ -32,7 +33,7 @@ pub enum RollbackError {
     /// The caller may not write one of the keys from the first to the second.
     #[error("permission denied for a key from {} to {}", go::quote(.0), go::quote(.1))]
     Denied(bytes::Bytes, bytes::Bytes),
-    /// The server's limits do not allow the one transaction that was planned. Nothing was written.
+    /// The server's limits do not allow the one transaction that was planned.
     #[error("the rollback does not fit one transaction on this server: {0}")]
     NotAtomic(client::Error),
     /// The plan file, or a temporary file in `TMPDIR`, cannot be accessed.

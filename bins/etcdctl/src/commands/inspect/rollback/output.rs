@@ -33,6 +33,8 @@ pub(super) struct Tally {
     written: u64,
     already_done: u64,
     pub(super) left_alone: u64,
+    /// Leased keys that the user has not asked for. They are left alone, too, but are no failure.
+    leased: u64,
     /// The revision of the last write.
     pub(super) revision: Option<i64>,
 }
@@ -76,8 +78,9 @@ impl Output {
                 StepAction::SkipExpired => ("skip", Some("its lease has ended")),
                 _ => ("skip", Some("changed by another client")),
             };
-            // The user has asked for these keys, so the exit code must show that they are missing.
-            if !step.is_write() && step.action() != StepAction::SkipLeased {
+            if step.action() == StepAction::SkipLeased {
+                tally.leased += 1;
+            } else if !step.is_write() {
                 tally.planned += 1;
                 tally.left_alone += 1;
             }
@@ -151,7 +154,8 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { written, already_done, left_alone, .. } = self;
+        let Self { written, already_done, .. } = self;
+        let left_alone = self.left_alone + self.leased;
         write!(f, "{written} written, {already_done} already done, {left_alone} left alone")?;
         self.revision.map_or(Ok(()), |revision| write!(f, ", at revision {revision}"))
     }

@@ -1,11 +1,12 @@
 //! Turns the arguments of `rollback` into a plan.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use backup::RestorePoint;
 use bytes::Bytes;
-use client::{Client, Get, Reason};
-use recovery::Timeline;
+use client::{Client, Consistency, Get, Reason};
+use recovery::{Timeline, TimelineRelation};
 use tools::inspect::rollback::{Plan, PlanOptions, RollbackError};
 use tools::inspect::{KeyScope, ReadError, View};
 
@@ -30,6 +31,9 @@ pub(super) fn plan(call: &Call) -> Result<Plan, Failure> {
         return call
             .wait(load(call, file, "undo", &[])?.undo(&cluster_client(call)?))?
             .map_err(failure_of);
+    }
+    if call.flags.bool("prefix") && call.flags.bool("exact") {
+        return Err(Failure::arguments("--prefix does not go with --exact"));
     }
     let prefixes = prefixes(call)?;
     let scope = if call.flags.bool("exact") { KeyScope::Exact } else { KeyScope::Prefix };
@@ -143,7 +147,9 @@ fn source(call: &Call, readable_key: &Bytes) -> Result<(Client, String, i64), Fa
                 )));
             }
             let snapshot = Offline::Snapshot { path: file.into(), identity_file: None };
-            return Ok((snapshot.open(call.runtime()?, revision)?, file.to_owned(), revision));
+            let snapshot = snapshot.open(call.runtime()?, revision)?;
+            check_snapshot(call, &snapshot, revision)?;
+            return Ok((snapshot, file.to_owned(), revision));
         }
         (Some(target), None) | (None, Some(target)) => target,
     };
@@ -199,16 +205,40 @@ fn open_backup(
         true => timeline.fork_point(chosen.timeline()) >= Some(revision),
         false => chosen.cluster_id() == format!("{:x}", header.cluster_id),
     };
-    if !is_own_past && !call.flags.bool("other-history") {
-        return Err(Failure::new(
-            Exit::Error,
-            format!(
-                "revision {revision} in these backups is from another cluster, or was discarded by \
-                 a restore; to use it anyway, pass --other-history"
-            ),
-        ));
-    }
+    require_own_past(call, is_own_past, &format!("revision {revision} in these backups"))?;
     Ok((offline::open_backup(call.runtime()?, &store, point)?, revision))
+}
+
+/// Checks that a revision of a snapshot is in the cluster's past; 0 means its newest.
+fn check_snapshot(call: &Call, snapshot: &Client, revision: i64) -> Result<(), Failure> {
+    let cluster = cluster_client(call)?;
+    let saved = call.answer(snapshot.revision_times())?.unwrap_or_default();
+    let revision = if revision == 0 { saved.header.unwrap_or_default().revision } else { revision };
+    let saved: Timeline = saved.timeline.parse()?;
+    let own: Timeline =
+        call.answer(cluster.revision_times())?.unwrap_or_default().timeline.parse()?;
+    let member_ids = |client: &Client| -> Result<BTreeSet<u64>, Failure> {
+        let listed = call.answer(client.members(Consistency::Serializable))?;
+        Ok(listed.members.iter().map(|member| member.id).collect())
+    };
+    let is_own_past = match own.compare(&saved) {
+        TimelineRelation::Same => true,
+        // A snapshot has no cluster ID.
+        TimelineRelation::Unknown => !member_ids(snapshot)?.is_disjoint(&member_ids(&cluster)?),
+        _ => own.fork_point(&saved) >= Some(revision),
+    };
+    require_own_past(call, is_own_past, &format!("revision {revision} in this snapshot"))
+}
+
+fn require_own_past(call: &Call, is_own_past: bool, source: &str) -> Result<(), Failure> {
+    if is_own_past || call.flags.bool("other-history") {
+        return Ok(());
+    }
+    let why = "is from another cluster, or was discarded by a restore";
+    Err(Failure::new(
+        Exit::Error,
+        format!("{source} {why}; to use it anyway, pass --other-history"),
+    ))
 }
 
 /// The value of a flag, if it is set. An empty one usually comes from an unset shell variable.

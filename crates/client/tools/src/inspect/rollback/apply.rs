@@ -7,6 +7,7 @@ use proto::etcdserverpb::response_op::Response;
 
 use super::RollbackError;
 use super::file::FrameReader;
+use super::order::WriteOrder;
 use super::plan::{Plan, Step};
 
 /// Bytes in a transaction of several keys: the default of `--max-request-bytes`, less a header.
@@ -16,10 +17,13 @@ const TXN_BYTES_MAX: u64 = (1536 - 1) << 10;
 pub struct Rollback<'a> {
     client: &'a Client,
     steps: FrameReader<'a>,
-    /// The step that did not fit the last batch.
+    order: WriteOrder,
+    /// The position after the last step that was read.
+    read: u64,
+    /// The first write that was in no batch yet.
     next: Option<Step>,
-    finished: u64,
     txn_ops_max: usize,
+    /// Whether a batch must not be split.
     is_atomic: bool,
 }
 
@@ -50,8 +54,13 @@ pub enum KeyOutcome {
 impl Plan {
     /// Whether the unfinished writes fit one transaction.
     pub fn is_atomic(&self, txn_ops_max: NonZero<usize>) -> bool {
-        self.writes <= 1
-            || self.writes <= txn_ops_max.get() as u64 && self.request_bytes <= TXN_BYTES_MAX
+        self.writes() <= 1 || self.kubernetes_objects() == 0 && self.others_fit(txn_ops_max)
+    }
+
+    /// Whether the unfinished writes fit one transaction, apart from Kubernetes objects.
+    pub fn others_fit(&self, txn_ops_max: NonZero<usize>) -> bool {
+        let others = self.writes() - self.kubernetes_objects();
+        others <= txn_ops_max.get() as u64 && self.request_bytes <= TXN_BYTES_MAX
     }
 
     /// Starts at the first unfinished step.
@@ -64,10 +73,12 @@ impl Plan {
         client: &'a Client,
         txn_ops_max: NonZero<usize>,
     ) -> Result<Rollback<'a>, RollbackError> {
-        let is_atomic = self.is_atomic(txn_ops_max);
-        let mut steps = self.unfinished_steps()?;
-        let (next, finished) = (steps.next()?, steps.finished);
-        Ok(Rollback { client, steps, next, finished, txn_ops_max: txn_ops_max.get(), is_atomic })
+        let (is_atomic, order) = (self.others_fit(txn_ops_max), self.order);
+        let (steps, txn_ops_max) = (self.all_steps()?, txn_ops_max.get());
+        let mut rollback =
+            Rollback { client, steps, order, read: 0, next: None, txn_ops_max, is_atomic };
+        rollback.next = rollback.read_write()?;
+        Ok(rollback)
     }
 }
 
@@ -79,7 +90,7 @@ impl Rollback<'_> {
     /// If a request fails. It is safe to apply the plan again, but not to continue with this value.
     pub async fn next(&mut self) -> Result<Option<Batch>, RollbackError> {
         // The caller has reported the previous batch, so a later run can skip it.
-        self.steps.set_finished(self.finished)?;
+        self.steps.set_finished(self.read - u64::from(self.next.is_some()))?;
         if self.next.is_none() {
             return Ok(None);
         }
@@ -102,10 +113,9 @@ impl Rollback<'_> {
                     pending.extend([steps.split_off(steps.len() / 2), steps]);
                 }
                 Err(error) if error.reason() == Reason::PermissionDenied => {
-                    return Err(RollbackError::Denied(
-                        steps[0].key.clone(),
-                        steps[steps.len() - 1].key.clone(),
-                    ));
+                    steps.sort_by(|one, other| one.key.cmp(&other.key));
+                    let [first, last] = [0, steps.len() - 1].map(|at| steps[at].key.clone());
+                    return Err(RollbackError::Denied(first, last));
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -118,16 +128,36 @@ impl Rollback<'_> {
         while let Some(step) = self.next.take_if(|step| {
             let fits =
                 steps.len() < self.txn_ops_max && bytes + step.request_bytes() <= TXN_BYTES_MAX;
-            fits || steps.is_empty() || !step.is_write()
+            steps.is_empty() || fits && !step.is_kubernetes_object()
         }) {
-            if step.is_write() {
-                bytes += step.request_bytes();
-                steps.push(step);
+            let is_alone = step.is_kubernetes_object();
+            bytes += step.request_bytes();
+            steps.push(step);
+            self.next = self.read_write()?;
+            if is_alone {
+                break;
             }
-            self.finished += 1;
-            self.next = self.steps.next()?;
         }
         Ok(steps)
+    }
+
+    /// The next unfinished write, in the order of the passes.
+    fn read_write(&mut self) -> Result<Option<Step>, RollbackError> {
+        while self.read < self.order.end() {
+            let (position, index) = (self.read, self.read % self.order.steps);
+            if index == 0 {
+                self.steps.restart()?;
+            }
+            let step: Step = self.steps.next()?.ok_or(RollbackError::Damaged)?;
+            self.read += 1;
+            if position >= self.steps.finished
+                && step.is_write()
+                && self.order.position(index, step.pass()) == position
+            {
+                return Ok(Some(step));
+            }
+        }
+        Ok(None)
     }
 
     /// Writes all unchanged keys in one transaction. Each failed attempt removes a changed key.

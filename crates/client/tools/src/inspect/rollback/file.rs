@@ -1,11 +1,11 @@
 //! The format of a plan file.
 //!
-//! It starts with [`MAGIC`], the number of finished steps, and that number's complement. Frames
-//! follow: the header, the steps, and an empty one. A frame is a length, an XXH3 checksum and a
-//! protobuf message. All numbers have 64 bits, little-endian.
+//! It starts with [`MAGIC`], the [position](super::order) up to which it is finished, and that
+//! number's complement. Frames follow: the header, the steps, and an empty one. A frame is a
+//! length, an XXH3 checksum and a protobuf message. All numbers have 64 bits, little-endian.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
@@ -30,11 +30,15 @@ pub(super) enum PlanFile {
 pub(super) struct FrameWriter(BufWriter<SpooledTempFile>);
 
 pub(super) struct FrameReader<'a> {
-    input: BufReader<Box<dyn Read + Send + 'a>>,
+    input: BufReader<Box<dyn SeekableInput + 'a>>,
     saved: Option<&'a File>,
-    /// The number of steps that earlier runs have finished.
+    /// The position up to which earlier runs have finished.
     pub(super) finished: u64,
 }
+
+trait SeekableInput: Read + Seek + Send {}
+
+impl<T: Read + Seek + Send> SeekableInput for T {}
 
 impl PlanFile {
     /// Starts to read at the header.
@@ -53,7 +57,7 @@ impl PlanFile {
     }
 
     fn rewound(&mut self) -> io::Result<FrameReader<'_>> {
-        let (input, saved): (Box<dyn Read + Send>, _) = match self {
+        let (input, saved): (Box<dyn SeekableInput>, _) = match self {
             Self::Temporary(file) => {
                 file.rewind()?;
                 (Box::new(file), None)
@@ -103,8 +107,14 @@ impl FrameReader<'_> {
     }
 
     /// Records progress. It needs no sync, because a repeated step fails its condition.
-    pub(super) fn set_finished(&self, steps: u64) -> io::Result<()> {
-        self.saved.map_or(Ok(()), |file| file.write_all_at(&preamble(steps), 0))
+    pub(super) fn set_finished(&self, position: u64) -> io::Result<()> {
+        self.saved.map_or(Ok(()), |file| file.write_all_at(&preamble(position), 0))
+    }
+
+    /// Returns to the first step.
+    pub(super) fn restart(&mut self) -> Result<(), RollbackError> {
+        self.input.seek(SeekFrom::Start(preamble(0).len() as u64))?;
+        self.next::<()>().map(drop)
     }
 
     fn number(&mut self) -> Result<u64, RollbackError> {

@@ -13,7 +13,9 @@ use tempfile::NamedTempFile;
 
 use super::RollbackError;
 use super::file::{FrameReader, FrameWriter, PlanFile};
+use super::order::{PASSES, WriteOrder, WritePass};
 use crate::inspect::cursor::Cursor;
+use crate::inspect::kubernetes::is_object;
 use crate::inspect::{Change, Diff, DiffOptions, KeyScope, View};
 
 /// Leases whose state is remembered while planning. They take about a megabyte.
@@ -77,8 +79,12 @@ pub struct Step {
 pub struct Plan {
     header: PlanHeader,
     file: PlanFile,
-    /// The unfinished writes, and their size in requests.
-    pub(super) writes: u64,
+    pub(super) order: WriteOrder,
+    /// The unfinished writes.
+    writes: u64,
+    /// Those of Kubernetes objects among them.
+    objects: u64,
+    /// The size of the others in requests.
     pub(super) request_bytes: u64,
 }
 
@@ -100,6 +106,9 @@ struct PlanHeader {
     /// Empty for etcd.
     #[prost(string, tag = "6")]
     timeline: String,
+    /// Whether the steps are written in several passes. Release 0.1.4 writes them in key order.
+    #[prost(bool, tag = "7")]
+    has_passes: bool,
 }
 
 struct Planner<'a> {
@@ -126,6 +135,22 @@ impl Step {
     pub fn request_bytes(&self) -> u64 {
         let value = self.target.as_ref().map_or(0, |target| target.value.len());
         (3 * self.key.len() + value + OVERHEAD_BYTES) as u64
+    }
+
+    /// Whether the key belongs to Kubernetes, and so needs a revision of its own.
+    pub fn is_kubernetes_object(&self) -> bool {
+        self.current.iter().chain(&self.target).any(|record| is_object(&self.key, &record.value))
+    }
+
+    pub(super) fn pass(&self) -> WritePass {
+        let [current, target] =
+            [&self.current, &self.target].map(|it| it.as_ref().map(|record| record.value.len()));
+        match (self.is_kubernetes_object(), target > current) {
+            (true, false) => WritePass::ShrinkingObjects,
+            (false, false) => WritePass::ShrinkingKeys,
+            (false, true) => WritePass::GrowingKeys,
+            (true, true) => WritePass::GrowingObjects,
+        }
     }
 
     /// Whether the key has not changed since the plan was made.
@@ -160,6 +185,7 @@ impl Plan {
             is_exact,
             target_revision: earlier.revision(),
             timeline: timeline_of(&current.client).await?,
+            has_passes: true,
         };
         let mut planner = Planner::new(&current.client, &header, options)?;
         let compared = DiffOptions { is_one_cluster: options.is_one_cluster, ..Default::default() };
@@ -240,10 +266,15 @@ impl Plan {
         mut each: impl FnMut(Step) -> Result<(), E>,
     ) -> Result<(), E> {
         let view = self.current_view(client).await?;
-        let (mut records, mut steps) = (OrderedLookup::new(&view, &self.header), self.all_steps()?);
-        for _ in 0..steps.finished {
+        let (mut records, order) = (OrderedLookup::new(&view, &self.header), self.order);
+        let mut steps = self.all_steps()?;
+        for index in 0..order.steps {
             let step: Step = steps.next()?.ok_or(RollbackError::Damaged)?;
-            if step.is_write() && !step.is_reached(records.find(&step.key).await?.as_ref()) {
+            let is_finished = order.position(index, step.pass()) < steps.finished;
+            if is_finished
+                && step.is_write()
+                && !step.is_reached(records.find(&step.key).await?.as_ref())
+            {
                 each(step)?;
             }
         }
@@ -278,7 +309,12 @@ impl Plan {
         self.writes
     }
 
-    /// Calls `each` for every unfinished step.
+    /// The number of Kubernetes objects among those keys.
+    pub fn kubernetes_objects(&self) -> u64 {
+        self.objects
+    }
+
+    /// Calls `each` for every unfinished step, in key order.
     ///
     /// # Errors
     ///
@@ -287,19 +323,14 @@ impl Plan {
         &mut self,
         mut each: impl FnMut(Step) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut steps = self.unfinished_steps()?;
-        while let Some(step) = steps.next()? {
-            each(step)?;
+        let (order, mut steps) = (self.order, self.all_steps()?);
+        for index in 0..order.steps {
+            let step: Step = steps.next()?.ok_or(RollbackError::Damaged)?;
+            if order.position(index, step.pass()) >= steps.finished {
+                each(step)?;
+            }
         }
         Ok(())
-    }
-
-    pub(super) fn unfinished_steps(&mut self) -> Result<FrameReader<'_>, RollbackError> {
-        let mut steps = self.all_steps()?;
-        for _ in 0..steps.finished {
-            steps.next::<()>()?;
-        }
-        Ok(steps)
     }
 
     async fn replan(
@@ -310,8 +341,12 @@ impl Plan {
         convert: fn(Step) -> Option<Step>,
     ) -> Result<Self, RollbackError> {
         let view = self.current_view(client).await?;
-        let header =
-            PlanHeader { revision: view.revision(), target_revision, ..self.header.clone() };
+        let header = PlanHeader {
+            revision: view.revision(),
+            target_revision,
+            has_passes: true,
+            ..self.header.clone()
+        };
         let mut planner = Planner::new(client, &header, options)?;
         let (mut records, mut steps) = (OrderedLookup::new(&view, &header), self.all_steps()?);
         while let Some(step) = steps.next()? {
@@ -330,7 +365,7 @@ impl Plan {
         Self::checked(planner.writer.finish()?)
     }
 
-    fn all_steps(&mut self) -> Result<FrameReader<'_>, RollbackError> {
+    pub(super) fn all_steps(&mut self) -> Result<FrameReader<'_>, RollbackError> {
         let mut frames = self.file.read()?;
         frames.next::<PlanHeader>()?;
         Ok(frames)
@@ -338,16 +373,25 @@ impl Plan {
 
     /// Reads the whole file, so that damage is found before the first write.
     fn checked(mut file: PlanFile) -> Result<Self, RollbackError> {
-        let header = file.read()?.next()?.ok_or(RollbackError::Damaged)?;
-        let (mut writes, mut request_bytes) = (0, 0);
-        let mut plan = Self { header, file, writes, request_bytes };
+        let mut frames = file.read()?;
+        let header: PlanHeader = frames.next()?.ok_or(RollbackError::Damaged)?;
+        let mut order = WriteOrder { steps: 0, passes: if header.has_passes { PASSES } else { 1 } };
+        while frames.next::<()>()?.is_some() {
+            order.steps += 1;
+        }
+        drop(frames);
+        let (mut writes, mut objects, mut request_bytes) = (0, 0, 0);
+        let mut plan = Self { header, file, order, writes, objects, request_bytes };
         plan.for_each::<RollbackError>(|step| {
-            if step.is_write() {
-                (writes, request_bytes) = (writes + 1, request_bytes + step.request_bytes());
+            writes += u64::from(step.is_write());
+            match step.is_write() {
+                true if step.is_kubernetes_object() => objects += 1,
+                true => request_bytes += step.request_bytes(),
+                false => {}
             }
             Ok(())
         })?;
-        Ok(Self { writes, request_bytes, ..plan })
+        Ok(Self { writes, objects, request_bytes, ..plan })
     }
 
     async fn current_view(&self, client: &Client) -> Result<View, RollbackError> {

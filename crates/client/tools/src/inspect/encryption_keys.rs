@@ -1,0 +1,129 @@
+//! Finds Kubernetes objects that the API server may be unable to decrypt once they are written.
+//!
+//! One such object makes every list of its resource type fail. etcd cannot see the API server's
+//! configuration, so the current objects show which encryption keys it has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use client::Client;
+
+use super::cursor::View;
+use super::error::ReadError;
+use super::json::escape;
+use super::kubernetes::{ENCRYPTED, is_object};
+
+/// The most combinations of a resource type and a key that are checked. A cluster has a few dozen
+/// resource types, and each check is a scan.
+const USES_MAX: usize = 256;
+
+/// The name of a provider and its key, such as `aescbc:v1:key1`; `None` for plaintext.
+type KeyName = Option<Bytes>;
+
+/// The encryption keys of the values that are about to be written.
+#[derive(Debug, Default)]
+pub struct EncryptionKeys {
+    /// The number of values for each resource prefix and key.
+    uses: BTreeMap<(Bytes, KeyName), u64>,
+}
+
+impl EncryptionKeys {
+    /// Records a value that is about to be written.
+    pub fn add(&mut self, key: &[u8], value: &Bytes) {
+        if !is_object(key, value) {
+            return;
+        }
+        let used = (first_segments(key, 2), key_name(value));
+        if self.uses.len() < USES_MAX || self.uses.contains_key(&used) {
+            *self.uses.entry(used).or_default() += 1;
+        }
+    }
+
+    /// A warning for each key that the current objects do not use.
+    pub async fn warnings(&self, client: &Client) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for ((prefix, name), count) in &self.uses {
+            let values = format!("values for {} ({count})", escape(prefix));
+            let risk = "the API server cannot list this resource type";
+            warnings.extend(match (is_in_use(client, prefix, name).await, name) {
+                (Ok(true), _) => None,
+                (Ok(false), Some(name)) => Some(format!(
+                    "{values} are encrypted with the key {}, which no current object there uses; \
+                     unless its EncryptionConfiguration has that key, {risk}",
+                    escape(name)
+                )),
+                (Ok(false), None) => Some(format!(
+                    "{values} are not encrypted, but all current objects there are; unless its \
+                     EncryptionConfiguration has the identity provider, {risk}"
+                )),
+                (Err(error), _) => {
+                    Some(format!("cannot check the encryption of {values}: {error}"))
+                }
+            });
+        }
+        warnings
+    }
+}
+
+/// Encryption is configured for each resource type, so its own objects decide if it has any.
+async fn is_in_use(client: &Client, prefix: &Bytes, name: &KeyName) -> Result<bool, ReadError> {
+    let mut found = names_up_to(client, prefix, name).await?;
+    if found.is_empty() && name.is_some() {
+        found = names_up_to(client, &first_segments(prefix, 1), name).await?;
+    }
+    Ok(found.contains(name) || found.is_empty() && name.is_none())
+}
+
+/// The keys of the current objects with a prefix. The scan ends when it finds the `wanted` one.
+async fn names_up_to(
+    client: &Client,
+    prefix: &Bytes,
+    wanted: &KeyName,
+) -> Result<BTreeSet<KeyName>, ReadError> {
+    let view = View::open(client.clone(), "the cluster".to_owned(), prefix, 0).await?;
+    let (mut records, mut found) = (view.scan(prefix), BTreeSet::new());
+    while !found.contains(wanted)
+        && let Some(record) = records.next().await?
+    {
+        found.insert(key_name(&record.value));
+    }
+    Ok(found)
+}
+
+/// An encrypted value starts with `k8s:enc:PROVIDER:VERSION:NAME:`.
+fn key_name(value: &[u8]) -> KeyName {
+    let rest = value.strip_prefix(ENCRYPTED)?;
+    let fields: Vec<&[u8]> = rest.splitn(4, |byte| *byte == b':').take(3).collect();
+    Some(fields.join(&b':').into())
+}
+
+/// The start of a key with this many segments, such as `/registry/secrets/` for two.
+fn first_segments(key: &[u8], count: usize) -> Bytes {
+    let slashes = (1..key.len()).filter(|at| key[*at] == b'/');
+    Bytes::copy_from_slice(slashes.take(count).last().map_or(key, |last| &key[..=last]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_counted_by_resource_type_and_encryption_key() {
+        let mut keys = EncryptionKeys::default();
+        for (key, value) in [
+            ("/registry/secrets/a/one", "k8s:enc:aescbc:v1:old:se:cret"),
+            ("/registry/secrets/b/two", "k8s:enc:aescbc:v1:old:other"),
+            ("/registry/health", "plain"),
+            ("/custom/secrets/one", "k8s:enc:kms:v2:vault:secret"),
+            ("/app/secrets/one", "plain"),
+        ] {
+            keys.add(key.as_bytes(), &value.into());
+        }
+        let expected = [
+            (("/custom/secrets/".into(), Some("kms:v2:vault".into())), 1),
+            (("/registry/".into(), None), 1),
+            (("/registry/secrets/".into(), Some("aescbc:v1:old".into())), 2),
+        ];
+        assert_eq!(keys.uses, expected.into());
+    }
+}
