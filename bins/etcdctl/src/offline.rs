@@ -107,7 +107,7 @@ impl Offline {
     /// Opens the source. Among backups, it takes the newest unless that has compacted `revision`.
     pub(crate) fn open(&self, runtime: &Runtime, revision: i64) -> Result<Client, Failure> {
         if let Some(store) = self.backups()? {
-            let newest = runtime.block_on(backup::select(&store, RestorePoint::Newest))?;
+            let newest = runtime.block_on(backup::select(&store, RestorePoint::Newest))?.backup;
             let point = match (1..newest.compact_revision).contains(&revision) {
                 true => RestorePoint::Revision(revision, None),
                 false => RestorePoint::Number(newest.number),

@@ -12,6 +12,7 @@ mod released;
 mod rotation;
 mod settings;
 mod setup;
+mod writers;
 
 use std::fs;
 use std::path::Path;

@@ -154,7 +154,7 @@ fn objects(lines: &[u8]) -> Vec<Value> {
     objects.collect::<Result<_, _>>().expect("the output is JSON")
 }
 
-fn restore_each_moment(mut site: Site) {
+fn restore_each_moment(mut site: Site, after_compaction: &str) {
     site.run("put a 1; put b 1");
     let before_snapshot = site.state();
     site.run("put a 2; put c 1");
@@ -167,7 +167,7 @@ fn restore_each_moment(mut site: Site) {
     site.save("changes");
     site.verify("");
     site.run("put a 4; put e 1");
-    site.save("changes");
+    site.save(after_compaction);
     site.verify("");
 
     for (flags, expected) in [
@@ -188,13 +188,14 @@ fn restore_each_moment(mut site: Site) {
 #[test]
 fn a_restored_member_has_the_hash_of_that_moment() {
     let site = Site::start();
-    restore_each_moment(site);
+    restore_each_moment(site, "changes");
 }
 
 #[test]
 fn etcd_itself_is_saved_and_restored() {
     let site = Site::of_etcd(Tools::installed().etcd_3_7());
-    restore_each_moment(site);
+    // etcd cannot repeat the hash of its compacted revision, so nothing proves its chain.
+    restore_each_moment(site, "compacted");
 }
 
 #[test]
@@ -335,8 +336,8 @@ fn histories_are_not_mixed() {
         site.run(&format!("{commands}{}", "; del absent".repeat(requests)));
     };
     let save_new = |site: &Site| {
-        site.refuses("save --keep=1", "pass --new-cluster");
-        assert_eq!(site.backup("save --new-cluster")[0]["kind"], "new_history");
+        let saved = site.backup("save --keep=1");
+        assert_eq!((&saved[0]["kind"], &saved[1]["deleted"]), (&"new_history".into(), &0.into()));
     };
     rewrite(&mut site, "put b 2; put c 1", 10);
     save_new(&site);
@@ -349,7 +350,8 @@ fn histories_are_not_mixed() {
 
     let mut other = Site::start();
     other.target = site.path("backups");
-    save_new(&other);
+    other.refuses("save --keep=1", "pass --new-cluster");
+    assert_eq!(other.backup("save --new-cluster")[0]["kind"], "new_history");
     other.refuses("restore out --rev=3", "has no backup with revision 3");
     assert_eq!(other.backup("restore out --rev=3 --number=2")[0]["number"], 2);
 

@@ -20,6 +20,8 @@ tests:
       - { series: 'etcdd_backup_interval_seconds{job="none",instance="a"}', values: 300+0x40 }
       - { series: 'etcdd_backup_chain_broken{job="good",instance="a"}', values: 0+0x40 }
       - { series: 'etcdd_backup_chain_broken{job="broken",instance="a"}', values: 1+0x40 }
+      - { series: 'etcdd_backup_blocked{job="good",reason="hold"}', values: 0+0x40 }
+      - { series: 'etcdd_backup_blocked{job="cloned",reason="second_writer"}', values: 1+0x40 }
       - { series: 'etcdd_timeline_conflicts{job="good",instance="a"}', values: 0+0x40 }
       - { series: 'etcdd_timeline_conflicts{job="split",instance="a"}', values: 2+0x40 }
       - { series: 'etcdd_certificates_expiring{job="good",kind="user"}', values: 0+0x40 }
@@ -31,5 +33,6 @@ tests:
           - { labels: '{alertname="etcddBackupOld",job="old"}', value: 1 }
           - { labels: '{alertname="etcddBackupMissing",job="none"}', value: 1 }
           - { labels: '{alertname="etcddBackupChainBroken",job="broken"}', value: 1 }
+          - { labels: '{alertname="etcddBackupBlocked",job="cloned"}', value: 1 }
           - { labels: '{alertname="etcddSplitBrain",job="split"}', value: 1 }
           - { labels: '{alertname="etcddCertificateExpiring",job="expiring"}', value: 1 }

@@ -54,7 +54,7 @@ fn run(ctl: &Etcdctl, line: &str) -> [String; 2] {
 }
 
 /// Waits until the member has a time for its current revision, and returns that time.
-fn recorded_time(ctl: &Etcdctl) -> String {
+pub(crate) fn recorded_time(ctl: &Etcdctl) -> String {
     let start = format!("Using revision {} for ", ctl.json(&["get", "k"])["header"]["revision"]);
     integration::eventually(integration::PATIENCE, "a sample", || {
         let said = String::from_utf8_lossy(&ctl.output(&["get", "k", "--time=0s"], "").stderr)

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use backup::{
-    BucketOptions, Identities, Manifest, Recipients, RestoreOptions, RestorePoint, Retention,
-    SaveOptions, Store,
+    BucketOptions, Identities, Manifest, Overview, PastTime, Recipients, RestoreOptions,
+    RestorePoint, Retention, SaveOptions, Store,
 };
 use go::{format_size, quote};
+use jiff::Zoned;
+use proto::autopilotpb::BackupProblem;
 use serde_json::json;
 use tools::inspect::LEASE_TTL_MAX_S;
 
@@ -59,12 +61,18 @@ pub(crate) static VERIFY_FLAGS: [Flag; 4] = [IDENTITY, NUMBER, REVISION, TIME];
 const KEEP: Flag =
     Flag::new("keep", FlagType::Int, "keep this many full backups with their changes");
 const KEEP_FOR: Flag = Flag::new("keep-for", FlagType::Period, "keep the backups of this period");
-const NEW_CLUSTER: Flag =
-    Flag::new("new-cluster", FlagType::Bool, "accept a cluster that was restored or replaced");
+const NEW_CLUSTER: Flag = Flag::new(
+    "new-cluster",
+    FlagType::Bool,
+    "accept a restored or replaced cluster, and release all holds",
+);
 const NUMBER: Flag = Flag::new("number", FlagType::Int, "use the backup with this number");
 const REVISION: Flag = Flag::new("rev", FlagType::Int, "use exactly this revision");
-const TIME: Flag =
-    Flag::new("time", FlagType::String, "use the last backup up to this RFC 3339 time");
+const TIME: Flag = Flag::new(
+    "time",
+    FlagType::String,
+    "use the state at this time: 10m (ago), 15:04 or a timestamp",
+);
 
 pub(crate) fn save(call: &Call) -> Result<(), Failure> {
     let (store, retention) = (only_store(call, "save")?, retention(call)?);
@@ -85,12 +93,13 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
         && let Some(retention) = retention.filter(|_| error.is_out_of_space())
     {
         eprintln!("Warning: deleting expired backups to make room for the next attempt");
-        apply_retention(call, &store, Retention { allow_new_cluster: false, ..retention })?;
+        apply_retention(call, &store, retention)?;
     }
     let saved = saved?;
     show(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
-    if let Some(why) = saved.uncompared {
+    if let Some(why) = saved.doubt {
         eprintln!("Warning: it is unknown whether this backup continues the earlier ones: {why}");
+        warn_about_holds(call, &run(call, backup::overview(&store))?)?;
     }
     if let Some(why) = saved.leftover {
         eprintln!("Warning: {why}");
@@ -99,23 +108,37 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
 }
 
 pub(crate) fn list(call: &Call) -> Result<(), Failure> {
-    let mut outcome = Ok(());
-    for backup in run(call, backup::list(&only_store(call, "list")?))? {
+    let store = only_store(call, "list")?;
+    let (mut outcome, backups) = (Ok(()), run(call, backup::list(&store))?);
+    // The loop reports a manifest that cannot be read.
+    let overview = run(call, backup::overview(&store)).unwrap_or_default();
+    for backup in backups {
         match backup {
-            Ok(backup) => show(call, describe(&backup), backup.to_json())?,
+            Ok(backup) => show_listed(call, &backup, &overview)?,
             Err(error) => {
                 eprintln!("Error: {error}");
                 outcome = Err(Failure::silent(Exit::Error));
             }
         }
     }
+    warn_about_holds(call, &overview)?;
     outcome
 }
 
 pub(crate) fn prune(call: &Call) -> Result<(), Failure> {
     let store = only_store(call, "prune")?;
-    let missing = || Failure::arguments("backup prune needs --keep or --keep-for");
-    apply_retention(call, &store, retention(call)?.ok_or_else(missing)?)
+    let (retention, releases) = (retention(call)?, call.flags.bool("new-cluster"));
+    if !releases && retention.is_none() {
+        return Err(Failure::arguments(
+            "backup prune needs --keep or --keep-for, or --new-cluster",
+        ));
+    }
+    let released = if releases { run(call, backup::release(&store))? } else { 0 };
+    let Some(retention) = retention else {
+        let json = json!({"released": released}).to_string();
+        return show(call, format!("Released backups: {released}"), json);
+    };
+    apply_retention(call, &store, retention)
 }
 
 pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
@@ -134,6 +157,7 @@ pub(crate) fn restore(call: &Call) -> Result<(), Failure> {
     }
     let restored = run(call, backup::restore(&store, path(file), options))?;
     let (number, revision) = (restored.backup.number, restored.revision);
+    restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let unknown = restored.unknown_leases;
     if unknown > 0 {
         eprintln!("Warning: leases with an unknown TTL: {unknown}; they get --lease-ttl={ttl_s}");
@@ -151,6 +175,7 @@ pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
         backup::verify(&with_identities(call, only_store(call, "verify")?)?, moment(call)?),
     )?;
     let (number, revision) = (restored.backup.number, restored.revision);
+    restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let verdict = if hash_compared { "equal to the cluster's" } else { "the cluster's is unknown" };
     let json = json!({
         "number": number, "revision": revision, "keys": keys,
@@ -158,6 +183,50 @@ pub(crate) fn verify(call: &Call) -> Result<(), Failure> {
     });
     let state = format!("revision {revision}, {keys} keys, HashKV {hash} ({verdict})");
     show(call, format!("Verified backup {number}: {state}"), json.to_string())
+}
+
+/// What blocks the retention of a target. Its command has the flags that reach the target.
+pub(super) fn problem(call: &Call, target: &str, overview: &Overview) -> Option<BackupProblem> {
+    let mut problem = overview.problem(target, overview.newest()?.recipients())?;
+    problem.arguments.extend(given_s3_flags(call));
+    Some(problem)
+}
+
+pub(super) fn given_s3_flags(call: &Call) -> impl Iterator<Item = String> {
+    S3_FLAGS.iter().filter(|flag| call.flags.given(flag.name)).map(|flag| match flag.name {
+        name @ "s3-virtual-host" => format!("--{name}={}", call.flags.bool(name)),
+        name => format!("--{name}={}", call.flags.string(name)),
+    })
+}
+
+fn warn_about_holds(call: &Call, overview: &Overview) -> Result<(), Failure> {
+    let Some(problem) = problem(call, &text(&call.arguments()[0]), overview) else { return Ok(()) };
+    let (what, condition) = match problem.reason == backup::ProblemReason::SecondWriter.name() {
+        true => ("two clusters save to this target", "Stop one of them. Then, against the other"),
+        false => ("some backups are held", "To let them expire"),
+    };
+    let arguments = Vec::from_iter(problem.arguments.iter().map(String::as_bytes));
+    let command = tools::command_line(&call.settings()?.shown_flags(), &arguments);
+    eprintln!(
+        "Warning: {what}:\n  {}\n{condition}, run `{command}`",
+        problem.evidence.join("\n  ")
+    );
+    Ok(())
+}
+
+fn show_listed(call: &Call, backup: &Manifest, overview: &Overview) -> Result<(), Failure> {
+    let is_suspect = overview.tips().iter().any(|later| backup.is_distrusted_by(later));
+    let (mut simple, mut json) = (describe(backup), backup.to_json());
+    for (applies, words, field) in [
+        (overview.is_held(backup), "held", "held"),
+        (is_suspect, "from a corrupt or repaired member", "suspect"),
+    ] {
+        if applies {
+            simple += &format!(", {words}");
+            json.insert_str(json.len() - 1, &format!(",\"{field}\":true"));
+        }
+    }
+    show(call, simple, json)
 }
 
 fn apply_retention(call: &Call, store: &Store, retention: Retention) -> Result<(), Failure> {
@@ -184,8 +253,8 @@ fn show(call: &Call, simple: String, json: String) -> Result<(), Failure> {
 }
 
 fn describe(backup: &Manifest) -> String {
-    let Manifest { number, time, oldest_revision, revision, kind, .. } = backup;
-    let size = format_size(backup.bytes);
+    let Manifest { number, time, oldest_revision, revision, .. } = backup;
+    let (size, kind) = (format_size(backup.bytes), backup.describe_kind());
     let kind = format!("{kind}{}", if backup.recipients().is_empty() { "" } else { ", encrypted" });
     format!("backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, {size}, {kind}")
 }
@@ -232,11 +301,10 @@ fn retention(call: &Call) -> Result<Option<Retention>, Failure> {
         return Err(Failure::arguments("--keep-for must be positive"));
     }
     let is_wanted = chains.is_some() || !period.is_zero();
-    let allow_new_cluster = call.flags.bool("new-cluster");
     Ok(is_wanted.then_some(Retention {
         chains: chains.unwrap_or(1),
         period,
-        allow_new_cluster,
+        own_newest: None,
         clock: None,
     }))
 }
@@ -249,10 +317,12 @@ fn moment(call: &Call) -> Result<RestorePoint, Failure> {
         (number, Some(revision), None) => {
             Ok(RestorePoint::Revision(revision, number.map(i64::unsigned_abs)))
         }
-        (None, None, Some(time)) => time.parse().map(RestorePoint::Time).map_err(|_| {
-            Failure::arguments(format!("--time {time:?} is not a time like 2026-01-31T15:04:05Z"))
-        }),
-        _ => Err(Failure::arguments("--time does not go with --number or --rev")),
+        (number, None, Some(text)) => {
+            let invalid = |why| Failure::arguments(format!("--time {text:?} {why}"));
+            let time = PastTime::parse_past(text, &Zoned::now()).map_err(invalid)?;
+            Ok(RestorePoint::Time(time, number.map(i64::unsigned_abs)))
+        }
+        _ => Err(Failure::arguments("--time does not go with --rev")),
     }
 }
 

@@ -4,7 +4,7 @@ use client::{Error, Reason};
 use tools::doctor::{self, Access, Backups, Check, DoctorOptions, Report, Severity};
 
 use crate::call::Call;
-use crate::commands::backup::store;
+use crate::commands::backup::{given_s3_flags, problem, store};
 use crate::failure::{Exit, Failure, write_out};
 use crate::features::{BACKUP, DOCTOR};
 use crate::flags::{Flag, FlagType};
@@ -97,12 +97,19 @@ fn backups(call: &Call) -> Result<Backups, Failure> {
     }
     let target = call.flags.string("backup");
     let store = store(call, target.as_bytes())?;
-    Ok(match call.wait(backup::newest_complete(&store))? {
+    let mut backups = match call.wait(backup::newest_complete(&store))? {
         Ok(newest) => Backups::new(target.to_owned(), Ok(newest.time.into()))
             .of_cluster(newest.cluster_id())
             .of_timeline(newest.timeline()),
         Err(error) => Backups::new(target.to_owned(), Err(error.to_string())),
-    })
+    };
+    // A target that cannot be read is a finding already.
+    let overview = call.wait(backup::overview(&store))?.unwrap_or_default();
+    let recipients = overview.newest().into_iter().flat_map(backup::Manifest::recipients);
+    let encryption = recipients.map(|key| format!("--encrypt-to={key}"));
+    backups.save_flags = encryption.chain(given_s3_flags(call)).collect();
+    backups.problem = problem(call, target, &overview);
+    Ok(backups)
 }
 
 fn as_json(report: &Report) -> String {

@@ -1,10 +1,8 @@
 //! `--time` and its variants: selects a past revision by its time.
 
-mod parse;
-
 use std::fmt::Write;
 
-use backup::Store;
+use backup::{PastTime, RestorePoint, Store};
 use client::Client;
 use futures_util::future::join_all;
 use jiff::tz::TimeZone;
@@ -12,7 +10,6 @@ use jiff::{Timestamp, Zoned};
 use proto::historypb::TimesResponse;
 use recovery::times::{Ambiguity, AmbiguousTime, TOLERANCE_S, TimeMap};
 
-use self::parse::PastTime;
 use crate::call::Call;
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType};
@@ -131,18 +128,26 @@ impl TimeFlag {
     ) -> Result<TimeLookup, Failure> {
         let map = call.wait(backup::times(store, last))??;
         if map.last().is_none() {
-            call.wait(backup::select(store, backup::RestorePoint::Newest))??;
+            call.wait(backup::select(store, RestorePoint::Newest))??;
             return Err(self.unsupported("this backup target"));
         }
-        Ok(self.in_map(&map, now.unwrap_or_else(|| Timestamp::now().as_second())))
+        let mut lookup = self.in_map(&map, now.unwrap_or_else(|| Timestamp::now().as_second()));
+        // The map has whole seconds, but the time that `backup list` prints selects that backup.
+        if let (PastTime::At(time), Ok(revision)) = (self.time, &mut lookup.revision)
+            && time.subsec_nanosecond() > 0
+            && let Ok(selection) =
+                call.wait(backup::select(store, RestorePoint::Time(time, last)))?
+            && selection.backup.time.as_second() == time.as_second()
+        {
+            *revision = selection.revision.max(*revision);
+        }
+        Ok(lookup)
     }
 
     fn in_map(self, map: &TimeMap, now: i64) -> TimeLookup {
         let (second, revision) = match self.time {
             PastTime::Ago(seconds) => (now - seconds, map.revision_by_current_clock(now - seconds)),
-            PastTime::At(second) => {
-                (second, map.revision_at(second).and(map.revision_by_current_clock(second)))
-            }
+            PastTime::At(time) => (time.as_second(), map.revision_of_date(time.as_second())),
         };
         TimeLookup { revision, second, now, side: self.side }
     }

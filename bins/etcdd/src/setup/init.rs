@@ -7,11 +7,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use autopilot::{Pilot, VOTERS_MAX, certificates, enrolment, lineage, machines, settings};
+use autopilot::{Pilot, VOTERS_MAX, backups, certificates, enrolment, lineage, machines, settings};
 use backup::Manifest;
 use client::{Client, Reason};
 use cmdline::flags::{Flag, FlagType};
-use member::{Config, Member};
+use member::{Config, Member, RestoreConfig};
 use pki::{Authorities, Authority, CaState, ClusterCache, Credential, Keyring, MachineDir};
 use proto::autopilotpb::TokenCreateRequest;
 use services::{Autopilot, Caller};
@@ -41,12 +41,16 @@ pub(super) static FLAGS: [Flag; 17] = [
     Flag::new(
         "restore",
         FlagType::String,
-        "directory or s3://bucket/prefix to restore from; by default, its newest backup",
+        "directory, s3://bucket/prefix or snapshot file to restore; by default, the newest backup",
     ),
     Flag::new("rev", FlagType::Int, "restore exactly this revision"),
     Flag::new("skip-hash-check", FlagType::Bool, "accept data that does not match the saved hash"),
     site::START,
-    Flag::new("time", FlagType::String, "restore the last backup up to this RFC 3339 time"),
+    Flag::new(
+        "time",
+        FlagType::String,
+        "restore the state at this time: 10m (ago), 15:04 or a timestamp",
+    ),
     site::TLS_SAN,
     Flag::new(
         "token-file",
@@ -70,12 +74,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, target) =
         (&site.directory, site::absolute_target(site.flags.string("restore"))?);
     check_arguments(site)?;
-    // Another point in the same target is another restore.
-    let point = ["number", "rev"].map(|name| site.flags.int(name));
-    let note = match (point, site.flags.string("time")) {
-        ([0, 0], "") => target.clone(),
-        ([number, revision], time) => format!("{target}\n{number} {revision} {time}"),
-    };
+    let note = restore_note(site, &target);
     let is_noted = |file| pki::read(&directory.file(file)).is_ok_and(|noted| noted == note);
     // After a failed restore, the operator may have put the former data back.
     let is_resumed = is_noted(MachineDir::UNFINISHED) && !lineage::has_served(&site.data_dir);
@@ -84,7 +83,11 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let result = if is_drill { format!("{note}\ndrill") } else { note.clone() };
     let is_restored =
         pki::read(&directory.file(RESTORED)).is_ok_and(|it| it == note || it == result);
-    let is_done = target.is_empty() || is_restored && site.has_data();
+    // A command without a point may be left over in a container's configuration. With a point, the
+    // present data is not what the operator asks for.
+    let is_snapshot = backups::is_snapshot(&target);
+    let is_newest = note == target && !is_snapshot;
+    let is_done = target.is_empty() || is_newest && is_restored && site.has_data();
     if site.configuration().exists() && !is_resumed && is_done {
         return repeat(site);
     }
@@ -93,7 +96,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         site.check_no_data()?;
     }
     let (mut credential, mut shared) = (site.credential(None)?, site.shared());
-    if !target.is_empty() {
+    if !target.is_empty() && !is_snapshot {
         shared.entry("backup-target".into()).or_insert(target.clone());
     }
     let mut overrides = directory.cache().settings;
@@ -141,6 +144,15 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     bootstrap(site, &config, &shared, source.as_ref()).await?;
     directory.set(RESTORED, source.is_some().then_some(&result))?;
     Ok(directory.set(MachineDir::UNFINISHED, None)?)
+}
+
+/// Identifies a restore. Another point in the same target is another restore.
+fn restore_note(site: &Site<'_>, target: &str) -> String {
+    let point = ["number", "rev"].map(|name| site.flags.int(name));
+    match (point, site.flags.string("time")) {
+        ([0, 0], "") => target.to_owned(),
+        ([number, revision], time) => format!("{target}\n{number} {revision} {time}"),
+    }
 }
 
 /// On a machine that is set up, only an expired client CA is replaced. No client can connect then
@@ -285,7 +297,11 @@ fn as_founder(config: &Config, source: Option<&Source>) -> Config {
     let settings = &mut config.cluster.autopilot;
     settings.founders = config.advertise_peer_urls.iter().cloned().collect();
     (settings.peers, settings.machine_dir) = (Vec::new(), None);
-    (settings.restores, settings.backups) = (source.is_some(), source.map(|it| it.config.clone()));
+    let mut target = settings.backups.take().filter(|_| source.is_some_and(|it| it.is_snapshot));
+    // The new revision must exceed those in the machine's own target, too.
+    target.iter_mut().for_each(|target| target.saves = false);
+    settings.backups = target.or(source.map(|it| it.config.clone()));
+    settings.restores = source.is_some();
     settings.restore = source.map(|it| it.restore.clone()).unwrap_or_default();
     // Machines of a restored cluster wait for this one. They ignore a cluster with another token.
     config.initial_cluster_token = pki::new_secret();
@@ -345,11 +361,21 @@ fn report(
     source: Option<&Source>,
     token: &str,
 ) -> Result<(), String> {
-    let what = match source.map(|source| &source.backup) {
-        Some(Manifest { number, .. }) if site.flags.given("rev") => {
-            format!("Restored revision {} from backup {number}", site.flags.int("rev"))
+    let what = match source {
+        Some(Source { backup, is_snapshot: true, restore, .. }) => {
+            format!(
+                "Restored revision {} of the snapshot",
+                restore.revision.unwrap_or(backup.revision)
+            )
         }
-        Some(Manifest { number, time, .. }) => format!("Restored backup {number} of {time:.0}"),
+        Some(Source {
+            backup, restore: RestoreConfig { revision: Some(revision), .. }, ..
+        }) => {
+            format!("Restored revision {revision} from backup {}", backup.number)
+        }
+        Some(Source { backup: Manifest { number, time, .. }, .. }) => {
+            format!("Restored backup {number} of {time:.0}")
+        }
         None => "Founded a cluster".to_owned(),
     };
     if let Some(source) = source {

@@ -15,6 +15,8 @@ pub(super) struct Source {
     pub(super) backup: Manifest,
     pub(super) newest: Manifest,
     pub(super) restore: RestoreConfig,
+    /// Whether it is a snapshot file. That says nothing about where the backups go.
+    pub(super) is_snapshot: bool,
     /// From the newest backup that the key opens, so that an earlier point undoes no CA rotation.
     pub(super) heritage: Option<Heritage>,
 }
@@ -25,6 +27,11 @@ pub(super) async fn examine_backups(
     config: &Config,
     target: &str,
 ) -> Result<Option<Source>, String> {
+    let is_snapshot = backups::is_snapshot(target);
+    let config = match is_snapshot {
+        true => &config.with_live_settings(&[("backup-target".into(), target.into())].into())?,
+        false => config,
+    };
     let Some(mut config) = config.cluster.autopilot.backups.clone() else {
         return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
     };
@@ -51,18 +58,22 @@ pub(super) async fn examine_backups(
         ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
     restore.time = flags.given("time").then(|| flags.string("time").to_owned());
     (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
-    let point = backups::restore_point(&restore)?;
-    let backup = backup::select(&store, point).await?;
-    // The source's cluster may add a backup meanwhile.
-    (restore.number, restore.time) = (Some(backup.number.cast_signed()), None);
+    let selection = backup::select(&store, backups::restore_point(&restore)?).await?;
+    let backup = selection.backup.clone();
+    // The source's cluster may add a backup meanwhile, and a relative time moves on.
+    if restore.time.take().is_some() {
+        restore.revision = Some(selection.revision).filter(|it| *it != backup.revision);
+        selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    }
+    restore.number = Some(backup.number.cast_signed());
+    restore.source = is_snapshot.then(|| target.to_owned());
     let newest = backup::newest_readable(&store).await?.unwrap_or_else(|| backup.clone());
-    // The command may be left over in a container's configuration.
-    if continues_source && !site.has_data() && backups::is_repeated(&backup, point, &newest) {
-        return Err(format!(
-            "{target} has later backups, which may be of a cluster that was restored before from \
-             this point; to keep their writes, omit --time, --rev and --number; to discard them, \
-             name an empty target in `-- --backup-target=TARGET`"
-        ));
+    if continues_source && backups::is_repeated(&selection, &newest) {
+        eprintln!(
+            "Warning: this point was restored before; the writes since then remain only in the \
+             backups up to number {}",
+            newest.number
+        );
     }
     let sealed = store
         .authorities(&newest)
@@ -71,7 +82,7 @@ pub(super) async fn examine_backups(
         .find(|text| !text.is_empty());
     let heritage = sealed.as_deref().map(serde_json::from_str).transpose();
     let heritage = heritage.map_err(|_| "the authorities in the backup are malformed")?;
-    Ok(Some(Source { config, backup, newest, restore, heritage }))
+    Ok(Some(Source { config, backup, newest, restore, is_snapshot, heritage }))
 }
 
 /// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
@@ -82,7 +93,7 @@ pub(super) fn check_takeover(
 ) -> Result<(), String> {
     let is_former = site.configuration().exists()
         || source.heritage.iter().any(|it| it.peers.contains(&own.peer_url));
-    if is_former || site.given.contains_key("backup-target") {
+    if is_former || source.is_snapshot || site.given.contains_key("backup-target") {
         return Ok(());
     }
     Err(format!(
@@ -98,8 +109,16 @@ pub(super) async fn reserve(
     source: &Source,
     own: &Credential,
 ) -> Result<(), String> {
-    let store = backups::open(config.cluster.autopilot.backups.as_ref().unwrap_or(&source.config))?;
-    match store.reserve_restore(&source.newest, &own.peer_url).await {
+    let Some(target) = &config.cluster.autopilot.backups else {
+        return say("This cluster saves no backups until you set backup-target.");
+    };
+    let store = backups::open(target)?;
+    let reserve = async {
+        let in_target =
+            if source.is_snapshot { backup::newest_readable(&store).await? } else { None };
+        store.reserve_restore(in_target.as_ref().unwrap_or(&source.newest), &own.peer_url).await
+    };
+    match reserve.await {
         Ok(None) => Ok(()),
         Ok(Some((first, file))) => Err(format!(
             "{first} restores this backup, and only one machine may; run `etcdd join` here, or \
@@ -120,7 +139,9 @@ pub(super) fn update_registry(
     let (Source { backup, newest, heritage, .. }, mut settings) =
         (source, registry.settings.clone());
     // This fences the members of an earlier restore, whose timeline is no ancestor.
-    newest.history().clone_into(&mut registry.restored_from);
+    if !source.is_snapshot {
+        newest.history().clone_into(&mut registry.restored_from);
+    }
     match heritage.as_ref().and_then(|it| it.configuration.clone()) {
         Some(current) => (registry.flags, settings) = current,
         None if backup.number != newest.number => settings.extend(site.directory.cache().settings),

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use crate::catalog::{Catalog, claim_name, hold_name, manifest_name};
+use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::manifest::{BackupKind, Manifest};
+use crate::names::{claim_name, hold_name, manifest_name};
 use crate::pending::PendingFile;
-use crate::save::Saved;
+use crate::save::{CommitIdentity, Saved};
 use crate::store::Store;
 
 /// A claim of this age belongs to a process that was killed. A running one has given up its
@@ -24,22 +25,26 @@ const CLAIM_AGE_MAX_S: i64 = 20 * 60;
 const POLLS_MAX: usize = 120;
 const POLL: Duration = Duration::from_millis(250);
 
-/// Stores a backup, and adds the time since `began` to its clock. [`Saved`] describes `uncompared`.
+/// Stores a backup, and adds the time since `began` to its clock. [`Saved`] describes `doubt`.
 pub(crate) async fn commit(
     store: &Store,
-    mut backup: Manifest,
+    (mut backup, data): (Manifest, PendingFile),
     began: Instant,
-    data: PendingFile,
-    uncompared: Option<Error>,
+    doubt: Option<&'static str>,
+    commit_identity: Option<CommitIdentity<'_>>,
 ) -> Result<Saved, Error> {
     store.put(&backup, data).await?;
+    if let Some(commit_identity) = commit_identity {
+        let inherited = backup.provenance().identity;
+        backup.extension.provenance.identity = commit_identity().await.or(inherited);
+    }
     // Saving a large store can take most of the time. If that did not count, nothing would expire.
     let clock = backup.clock().after(began.elapsed());
     backup.extension.clock =
         if backup.kind == BackupKind::Changes { clock } else { clock.in_new_chain() };
     let publish = async {
         let catalog = acquire(store, &backup).await?;
-        if uncompared.is_some() && !catalog.is_held_at(backup.number) {
+        if doubt.is_some() && !catalog.is_held_at(backup.number) {
             store.create(&hold_name(backup.number), Vec::new()).await?;
         }
         store.create(&manifest_name(backup.number), backup.encode()).await?;
@@ -49,7 +54,7 @@ pub(crate) async fn commit(
         Ok(catalog) => {
             // A key that may only add objects can save backups too.
             let leftover = remove_attempts(store, &catalog, &backup).await.err();
-            Ok(Saved { backup, uncompared, leftover })
+            Ok(Saved { backup, doubt, leftover })
         }
         Err(error) => Err(match withdraw(store, &backup).await {
             Ok(()) => error,

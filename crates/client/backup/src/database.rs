@@ -152,7 +152,7 @@ pub(crate) mod samples {
 
     use super::*;
 
-    pub(crate) fn put(key: &'static str, created: i64, changed: i64, version: i64) -> KeyValue {
+    fn put(key: &'static str, created: i64, changed: i64, version: i64) -> KeyValue {
         let (create_revision, mod_revision) = (created, changed);
         KeyValue { key: key.into(), create_revision, mod_revision, version, ..KeyValue::default() }
     }

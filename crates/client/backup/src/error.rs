@@ -9,6 +9,7 @@ use std::path::Path;
 pub struct Error {
     message: String,
     is_out_of_space: bool,
+    is_refusal: bool,
 }
 
 impl Error {
@@ -18,14 +19,24 @@ impl Error {
         self.is_out_of_space
     }
 
+    /// Whether the target has the backups of another cluster, so that only an operator can help.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        self.is_refusal
+    }
+
     pub(crate) fn new(message: String) -> Self {
-        Self { message, is_out_of_space: false }
+        Self { message, is_out_of_space: false, is_refusal: false }
+    }
+
+    pub(crate) fn refusal(message: String) -> Self {
+        Self { is_refusal: true, ..Self::new(message) }
     }
 
     pub(crate) fn io(cause: &io::Error, message: String) -> Self {
         let is_out_of_space =
             matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-        Self { message, is_out_of_space }
+        Self { is_out_of_space, ..Self::new(message) }
     }
 
     /// Object stores share no status or error code for a full bucket, so their message decides.
@@ -34,7 +45,7 @@ impl Error {
         let is_out_of_space = ["no space left on device", "quota exceeded"]
             .iter()
             .any(|text| lowercase.contains(text));
-        Self { message: format!("{what} ({server_message})"), is_out_of_space }
+        Self { is_out_of_space, ..Self::new(format!("{what} ({server_message})")) }
     }
 
     /// Converts the error of an attempt to `verb` a file.
@@ -49,6 +60,7 @@ impl Error {
         Self {
             message: format!("{self}; {also}"),
             is_out_of_space: self.is_out_of_space || also.is_out_of_space,
+            ..self
         }
     }
 }

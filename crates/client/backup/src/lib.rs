@@ -22,8 +22,8 @@
 //! - Data is compared with the SHA-256 in its manifest before it is used.
 //! - With recipients, the store never gets a key, a value or a user in plain text, not even in a
 //!   temporary file. Saving and retention need no private key.
-//! - Retention deletes a backup only if the later ones are known to continue its history, or if the
-//!   caller accepts a new cluster.
+//! - A backup that does not follow its cluster's own one gets a hold. Retention deletes nothing
+//!   before the last hold, until an operator releases it.
 //!
 //! # What it does not know
 //!
@@ -43,29 +43,36 @@ mod encryption;
 mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod history;
 mod manifest;
+mod names;
+mod overview;
 mod pending;
 mod prune;
 mod restore;
 mod save;
 mod scrub;
+mod select;
+mod snapshot_file;
 mod source;
 mod store;
+mod time;
 mod verify;
 
 pub use bucket::BucketOptions;
-pub use catalog::{RestorePoint, list, newest, newest_complete, newest_readable, select, times};
+pub use catalog::{list, newest, newest_complete, newest_readable};
 pub use drain::can_drain;
 pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
+pub use overview::{Overview, ProblemReason, overview};
 pub use pending::PendingFile;
 #[doc(hidden)]
 pub use pending::remove_drafts;
-pub use prune::{Pruned, Retention, prune};
+pub use prune::{Pruned, Retention, prune, release};
 pub use restore::{HashCheck, RestoreOptions, Restored, restore};
-pub use save::{SaveOptions, Saved, ScheduledSave, save};
+pub use save::{CommitIdentity, SaveOptions, Saved, ScheduledSave, save};
 pub use scrub::scrub;
+pub use select::{RestorePoint, Selection, select, times};
 pub use store::Store;
+pub use time::PastTime;
 pub use verify::{Verified, verify};

@@ -1,7 +1,6 @@
 //! The description of one backup, and its encoding as JSON.
 
 use std::fmt;
-use std::time::Duration;
 
 use bolt::digest::Hasher;
 use jiff::Timestamp;
@@ -51,7 +50,7 @@ pub struct Manifest {
     pub(crate) sha256: String,
     pub(crate) chain: Chain,
     pub(crate) origin: Origin,
-    /// An encrypted backup has none.
+    /// Only releases up to 0.1.4 store one. The manifest's digest covers it.
     pub(crate) sample: Option<Sample>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<Encryption>,
@@ -68,6 +67,9 @@ pub(crate) struct Extension {
     /// The part of the member's time map with the revisions of this backup, in Base64.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) times: String,
+    /// Why the backup is a full one, if earlier releases have no [`BackupKind`] for that.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) reason: String,
 }
 
 /// Why the content of a file is no manifest.
@@ -136,7 +138,7 @@ pub(crate) struct Chain {
 }
 
 /// The state of the cluster just before a backup.
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Origin {
     pub(crate) cluster_id: String,
     pub(crate) raft_index: u64,
@@ -156,8 +158,7 @@ pub(crate) struct Origin {
     pub(crate) history: Option<String>,
 }
 
-/// A key that was written recently, and the digest of its record at the revision of the backup. A
-/// cluster with another record has another history.
+/// A key that was written recently, and the digest of its record at the revision of the backup.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Sample {
     pub(crate) key: Vec<u8>,
@@ -196,9 +197,22 @@ impl Manifest {
         &self.extension.provenance.peer_urls
     }
 
-    /// The time between the scheduled backups of the saved cluster; zero if that is not known.
-    pub fn interval(&self) -> Duration {
-        Duration::from_secs(self.extension.provenance.interval_s)
+    /// Where the backup comes from.
+    pub fn provenance(&self) -> &Provenance {
+        &self.extension.provenance
+    }
+
+    /// Whether a later backup records that this one's member was found corrupt, or was repaired.
+    pub fn is_distrusted_by(&self, later: &Self) -> bool {
+        later.provenance().distrusts(self.provenance(), self.origin.raft_index)
+    }
+
+    /// Whether the backup is full, and why, in words.
+    pub fn describe_kind(&self) -> String {
+        match &*self.extension.reason {
+            "" => self.kind.to_string(),
+            reason => format!("full ({})", reason.escape_debug()),
+        }
     }
 
     /// The monotonic time that members had accumulated at this backup.
@@ -256,6 +270,13 @@ impl Manifest {
         }
         let extension = envelope.extension.map(serde_json::from_value).transpose()?;
         Ok(Self { extension: extension.unwrap_or_default(), ..envelope.backup })
+    }
+}
+
+impl Chain {
+    /// The chain of a full backup.
+    pub(crate) fn starting_at(first: u64, began: Timestamp, snapshot_bytes: u64) -> Self {
+        Self { first, began, snapshot_bytes, changes_bytes: 0, previous_sha256: None }
     }
 }
 

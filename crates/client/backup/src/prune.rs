@@ -5,8 +5,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use recovery::retention::{BackupClock, ChainAge, expired_backups};
 
-use crate::catalog::{Catalog, RestorePoint, hold_name, manifest_name};
+use crate::catalog::Catalog;
 use crate::error::Error;
+use crate::names::{hold_name, manifest_name};
 use crate::store::Store;
 
 /// Which chains to keep. A chain is kept if either field requires it, or if it is the newest.
@@ -16,8 +17,9 @@ pub struct Retention {
     pub chains: u64,
     /// Every time within this period before the present remains restorable.
     pub period: Duration,
-    /// Whether to delete backups even if it is unknown whether the later ones continue them.
-    pub allow_new_cluster: bool,
+    /// The newest backup that a member knows to be its own. If another one has followed, nothing is
+    /// deleted.
+    pub own_newest: Option<u64>,
     /// The accumulated time of a member. With it, the period must have passed on both clocks.
     pub clock: Option<BackupClock>,
 }
@@ -28,18 +30,15 @@ pub struct Retention {
 pub struct Pruned {
     /// The number of deleted backups.
     pub deleted: usize,
-    /// The number of backups that are kept only because a later one could not be compared with
-    /// them.
+    /// The number of backups that are kept because of a hold.
     pub held: usize,
 }
 
 /// Deletes the chains that are not to be kept.
 pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error> {
-    let mut catalog = Catalog::read(store).await?;
-    if retention.allow_new_cluster {
-        while let Some(number) = catalog.holds.pop_first() {
-            store.delete(&hold_name(number)).await?;
-        }
+    let catalog = Catalog::read(store).await?;
+    if retention.own_newest.is_some_and(|own| own + 1 != catalog.next_number()) {
+        return Ok(Pruned::default());
     }
     let Some((kept_from, newest)) = needed(&catalog, retention).await? else {
         return Ok(Pruned::default());
@@ -53,7 +52,7 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error>
         // No backup has this number. Credentials that may not delete fail before the download.
         store.delete(&hold_name(0)).await?;
         // Only the content of the files shows that a backup remains that can be restored.
-        for backup in catalog.chain(RestorePoint::Number(newest)).await? {
+        for backup in catalog.chain(catalog.manifest(newest).await?).await? {
             let fetched = store.fetch(&backup).await.map_err(Error::from);
             fetched.map_err(|error| Error::new(format!("nothing is deleted: {error}")))?;
         }
@@ -68,6 +67,16 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error>
         store.delete(name).await?;
     }
     Ok(pruned)
+}
+
+/// Removes all holds, so that retention treats all backups as one history. Returns the number of
+/// backups that they have kept.
+pub async fn release(store: &Store) -> Result<usize, Error> {
+    let catalog = Catalog::read(store).await?;
+    for number in &catalog.holds {
+        store.delete(&hold_name(*number)).await?;
+    }
+    Ok(catalog.holds.last().map_or(0, |last| catalog.numbers.range(..last).count()))
 }
 
 /// The oldest and the newest backup of the intact chains to keep; `None` if all are needed.

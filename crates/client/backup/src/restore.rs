@@ -10,13 +10,14 @@ use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
 use tokio::task::coop::consume_budget;
 
-use crate::catalog::{Catalog, RestorePoint};
+use crate::catalog::Catalog;
 use crate::database::{
     Input, KEY, LEASE, Leases, META, Output, SCHEDULED_COMPACTION, revision_key,
 };
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::pending::PendingFile;
+use crate::select::{RestorePoint, Selection};
 use crate::store::Store;
 
 /// What a restored file contains.
@@ -28,6 +29,8 @@ pub struct Restored {
     pub revision: i64,
     /// The number of leases that have keys at this revision, but are in none of the backups used.
     pub unknown_leases: usize,
+    /// As [`Selection::warnings`].
+    pub warnings: Vec<String>,
 }
 
 /// Returns whether a snapshot file has this `HashKV`.
@@ -94,11 +97,10 @@ pub(crate) async fn merge(
     options: RestoreOptions<'_>,
     auth: Auth,
 ) -> Result<Restored, Error> {
-    let RestoreOptions { point: moment, lease_ttl_s, progress, .. } = options;
-    let chain = Catalog::read(store).await?.chain(moment).await?;
-    let backup = chain.last().expect("a chain has a full backup").clone();
-    let revision =
-        if let RestorePoint::Revision(revision, _) = moment { revision } else { backup.revision };
+    let RestoreOptions { point, lease_ttl_s, progress, .. } = options;
+    let catalog = Catalog::read(store).await?;
+    let Selection { backup, revision, warnings } = catalog.select(point).await?;
+    let chain = catalog.chain(backup.clone()).await?;
     progress(1, chain.len());
     let snapshot = store.open(&chain[0]).await?;
     let mut buckets = BTreeSet::from_iter(snapshot.reader.buckets()?);
@@ -147,7 +149,7 @@ pub(crate) async fn merge(
         }
     }
     output.finish().await?;
-    Ok(Restored { backup, revision, unknown_leases })
+    Ok(Restored { backup, revision, unknown_leases, warnings })
 }
 
 /// Copies the versions of keys, and tracks which leases they need.

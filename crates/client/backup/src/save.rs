@@ -3,18 +3,21 @@
 use std::time::{Duration, Instant};
 
 use client::{Client, Download};
+use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use proto::autopilotpb::BackupFactsRequest;
 use recovery::TimelineRelation;
-use recovery::succession::{BackupAttempt, BackupRefusal, Continuity, Succession};
+use recovery::succession::{BackupAttempt, BackupRefusal, Continuity, Placement, Succession};
 
-use crate::catalog::{Catalog, hold_name, new_data_name};
+use crate::catalog::Catalog;
 use crate::commit::commit;
-use crate::database::{self, Input};
+use crate::database;
 use crate::error::Error;
-use crate::history;
 use crate::manifest::{BackupKind, Chain, Encryption, Extension, Manifest};
+use crate::names::{hold_name, new_data_name};
+use crate::overview::Overview;
 use crate::pending::PendingFile;
+use crate::prune::release;
 use crate::source::{Contents, HashInput, Source};
 use crate::store::Store;
 
@@ -23,46 +26,28 @@ use crate::store::Store;
 const CHANGES_BYTES_ALLOWED: u64 = 64 << 20;
 
 /// The options of [`save`].
-#[derive(Clone, Copy, Debug)]
-pub struct SaveOptions {
+#[derive(Clone, Copy)]
+pub struct SaveOptions<'a> {
     /// The backup is full if the last full one is at least this old.
     pub full_every: Duration,
-    /// Whether to continue if the newest backup is from another cluster or another history.
+    /// Whether the cluster takes over the store: no earlier backup refuses it, or stays held.
     pub allow_new_cluster: bool,
     /// Is set if a member saves by itself.
-    pub scheduled: Option<ScheduledSave>,
+    pub scheduled: Option<ScheduledSave<'a>>,
 }
 
-/// What a member has learned by watching its target.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ScheduledSave {
-    /// The time between two backups.
-    pub interval: Duration,
+/// Commits a new identity through Raft, and returns it; `None` if the cluster cannot do that.
+pub type CommitIdentity<'a> = &'a (dyn Fn() -> BoxFuture<'static, Option<u64>> + Sync);
+
+/// What a member adds to a backup that it saves by itself.
+#[derive(Clone, Copy)]
+pub struct ScheduledSave<'a> {
     /// The number of the newest backup, and the monotonic time for which it has been the newest.
     pub waited: (u64, Duration),
-    /// Whether another timeline may still be saving to the target.
-    pub is_contested: bool,
-    /// Whether the member has ever seen another timeline save there.
-    pub has_seen_rival: bool,
     /// Whether [`scrub`](crate::scrub()) has found damage in the newest chain.
     pub is_damaged: bool,
-}
-
-/// What a new backup is to the earlier ones.
-struct BackupPlan {
-    kind: BackupKind,
-    /// As [`Saved::uncompared`].
-    uncompared: Option<Error>,
-    extension: Extension,
-}
-
-/// The newest backup of a store, and the member from which the next one is made.
-struct Predecessor<'a> {
-    store: &'a Store,
-    catalog: &'a Catalog<'a>,
-    source: &'a Source,
-    options: SaveOptions,
-    previous: &'a Manifest,
+    /// Is called before the manifest is written.
+    pub commit_identity: CommitIdentity<'a>,
 }
 
 /// The result of [`save`].
@@ -71,11 +56,27 @@ struct Predecessor<'a> {
 pub struct Saved {
     /// The new backup.
     pub backup: Manifest,
-    /// Why it is unknown whether this backup continues the one before it. Retention then keeps all
-    /// earlier backups.
-    pub uncompared: Option<Error>,
+    /// Why this backup may not continue the one before it. It has a hold then.
+    pub doubt: Option<&'static str>,
     /// Why files that no backup needs were not removed.
     pub leftover: Option<Error>,
+}
+
+/// What a new backup is to the earlier ones.
+struct BackupPlan {
+    kind: BackupKind,
+    /// As [`Saved::doubt`].
+    doubt: Option<&'static str>,
+    extension: Extension,
+}
+
+/// The newest backup of a store, and the member from which the next one is made.
+struct Predecessor<'a> {
+    store: &'a Store,
+    catalog: &'a Catalog<'a>,
+    source: &'a Source,
+    options: SaveOptions<'a>,
+    previous: &'a Manifest,
 }
 
 /// Makes one backup. It contains all writes that were acknowledged before the call. Calls
@@ -83,10 +84,11 @@ pub struct Saved {
 pub async fn save(
     cluster: &Client,
     store: &Store,
-    options: SaveOptions,
-    mut progress: impl FnMut(&Download),
+    options: SaveOptions<'_>,
+    progress: impl FnMut(&Download),
 ) -> Result<Saved, Error> {
     let (staged, draft) = (store.stage()?, store.draft()?);
+    let abandoned = store.remove_abandoned(&staged).await.err();
     let data = draft.as_ref().unwrap_or(&staged);
     let catalog = Catalog::read(store).await?;
     // The previous backup exists by now, so its clock has not counted any later time.
@@ -95,169 +97,142 @@ pub async fn save(
         names_history: store.encrypts() || options.scheduled.is_some(),
         wants_authorities: store.encrypts(),
     });
-    let source = Source::choose(cluster, wanted).await?;
+    let source = &Source::choose(cluster, wanted).await?;
     let previous = match options.scheduled {
         // No operator is there to move a damaged manifest away.
         Some(_) => catalog.readable_before(u64::MAX).await?,
         None => catalog.newest().await?,
     };
-    let mut snapshot = None;
-    let BackupPlan { mut kind, uncompared, mut extension } = match &previous {
+    let BackupPlan { mut kind, doubt, mut extension } = match &previous {
         Some(previous) => {
             check_not_exposed(store, previous)?;
-            let download = async || {
-                snapshot = Some(source.snapshot(data, &mut progress).await?);
-                Input::open(data.path(), "the member's snapshot".to_owned())
-            };
-            Predecessor { store, catalog: &catalog, source: &source, options, previous }
-                .plan(download)
-                .await?
+            Predecessor { store, catalog: &catalog, source, options, previous }.plan().await?
         }
-        None => BackupPlan::first(&source),
+        None => BackupPlan::new(source, BackupKind::First),
     };
-    let interval =
-        options.scheduled.map(|it| it.interval).or(previous.as_ref().map(Manifest::interval));
-    extension.provenance.interval_s = interval.unwrap_or_default().as_secs();
-    if let Some(previous) = previous.filter(|_| kind == BackupKind::Changes) {
-        if let Some(contents) = source.changes(data, &previous).await? {
-            extension.times = source.times(&contents).await?;
-            let backup = describe(catalog.next_number(), kind, &source, contents, data)?;
-            let mut backup = Manifest { extension, ..backup };
-            seal(store, &source, &mut backup, (draft, &staged)).await?;
-            backup.chain = Chain {
-                changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
-                previous_sha256: Some(previous.sha256),
-                ..previous.chain
-            };
-            return commit(store, backup, began, staged, None).await;
-        }
+    let changes = match previous.as_ref().filter(|_| kind == BackupKind::Changes) {
+        Some(previous) => source.changes(data, previous).await?,
+        None => None,
+    };
+    if changes.is_none() && kind == BackupKind::Changes {
         data.clear()?;
         kind = BackupKind::Compacted;
     }
-    let contents = match snapshot {
+    let contents = match changes {
         Some(contents) => contents,
         None => source.snapshot(data, progress).await?,
     };
     extension.times = source.times(&contents).await?;
-    let backup = describe(catalog.next_number(), kind, &source, contents, data)?;
+    let backup = describe(catalog.next_number(), kind, source, contents, data)?;
     let mut backup = Manifest { extension, ..backup };
-    seal(store, &source, &mut backup, (draft, &staged)).await?;
-    commit(store, backup, began, staged, uncompared.filter(|_| !options.allow_new_cluster)).await
+    seal(store, source, &mut backup, (draft, &staged)).await?;
+    if let Some(previous) = previous.filter(|_| kind == BackupKind::Changes) {
+        backup.chain = Chain {
+            changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
+            previous_sha256: Some(previous.sha256),
+            ..previous.chain
+        };
+    } else if kind == BackupKind::NewHistory {
+        renumber(store, source, options, &mut backup).await?;
+    }
+    let commit_identity = options.scheduled.map(|it| it.commit_identity);
+    let saved = commit(store, (backup, staged), began, doubt, commit_identity).await?;
+    if options.allow_new_cluster {
+        let unreleased = |error| format!("the backup is saved, but the holds remain: {error}");
+        release(store).await.map_err(|error| Error::new(unreleased(error)))?;
+    }
+    Ok(Saved { leftover: saved.leftover.or(abandoned), ..saved })
 }
 
 impl BackupPlan {
-    fn first(source: &Source) -> Self {
+    fn new(source: &Source, kind: BackupKind) -> Self {
         let extension = Extension { provenance: source.provenance.clone(), ..Extension::default() };
-        Self { kind: BackupKind::First, uncompared: None, extension }
+        Self { kind, doubt: None, extension }
     }
 }
 
 impl Predecessor<'_> {
-    /// Decides how the next backup follows. Calls `download` if that depends on the member's keys.
-    async fn plan(
-        &self,
-        download: impl AsyncFnOnce() -> Result<Input, Error>,
-    ) -> Result<BackupPlan, Error> {
-        let Self { store, catalog, source, options, previous } = *self;
-        let (attempt, is_broken) = (self.attempt().await?, self.is_broken().await?);
-        let next_kind = self.next_kind();
-        let is_incremental = next_kind == BackupKind::Changes
-            && !is_broken
-            && attempt.decide(Continuity::Continues) == Succession::Continue;
-        let input = if is_incremental { HashInput::Cached } else { HashInput::Stored };
-        let mut data = source.compare(previous, input).await?;
-        let mut doubt = Error::new(format!(
-            "backup {} is encrypted, and the cluster has compacted since",
-            previous.number
-        ));
-        let compares_keys = data == Continuity::Unknown
-            && previous.encryption.is_none()
-            && attempt.decide(data) != attempt.decide(Continuity::Continues);
-        if compares_keys {
-            (data, doubt) = match history::compare(&download().await?, store, catalog, previous)
-                .await
-            {
-                Ok(data) => {
-                    (data, Error::new(format!("no key of backup {} is unchanged", previous.number)))
+    /// Decides how the next backup follows.
+    async fn plan(&self) -> Result<BackupPlan, Error> {
+        let Self { source, options, previous, .. } = *self;
+        let kind =
+            if self.is_broken().await? { BackupKind::ChainIncomplete } else { self.next_kind() };
+        let attempt = self.attempt(kind).await?;
+        let mut plan = BackupPlan::new(source, BackupKind::NewHistory);
+        match attempt.decide() {
+            Succession::Continue => plan.kind = kind,
+            Succession::NewChain if kind != BackupKind::Changes => plan.kind = kind,
+            Succession::NewChain => {
+                plan.kind = BackupKind::Compacted;
+                if source.provenance.has_corruption_after(previous.origin.raft_index) {
+                    plan.extension.reason = "a member was corrupt, or was repaired".to_owned();
                 }
-                // A damaged backup must not prevent a new one.
-                Err(error) => (data, error),
-            };
+            }
+            _ if options.allow_new_cluster => {}
+            Succession::Hold if attempt.relation.differs() => {
+                plan.doubt = Some("the backup before it is of another timeline");
+            }
+            Succession::Hold => {
+                let doubt = match attempt.is_foreign {
+                    true => "another writer has saved the backup before it",
+                    false => "its data contradicts the backup before it",
+                };
+                (plan.doubt, plan.extension.reason) = (Some(doubt), doubt.to_owned());
+            }
+            Succession::Refuse(why) => return Err(self.refuse(attempt, why).await),
         }
-        let mut displaced = previous.extension.provenance.displaced.clone();
-        let (kind, uncompared) = match attempt.decide(data) {
-            Succession::Continue | Succession::NewChain if is_broken => {
-                (BackupKind::ChainIncomplete, None)
-            }
-            Succession::Continue if !compares_keys => (next_kind, None),
-            Succession::Continue | Succession::NewChain => (BackupKind::Compacted, None),
-            Succession::Unproven if data == Continuity::Unknown => {
-                (BackupKind::Compacted, Some(doubt))
-            }
-            Succession::Unproven => (
-                BackupKind::NewHistory,
-                Some(Error::new("the cluster has lost its timeline".into())),
-            ),
-            Succession::Takeover(others) => {
-                displaced = others;
-                (BackupKind::NewHistory, Some(Error::new("they are of another timeline".into())))
-            }
-            Succession::Refuse(_) if options.allow_new_cluster => (BackupKind::NewHistory, None),
-            Succession::Refuse(why) => {
-                if why == BackupRefusal::OtherHistory {
-                    self.hold_after_rollback().await?;
-                }
-                return Err(self.refusal(why));
-            }
-        };
-        let mut extension = BackupPlan::first(source).extension;
-        if !options.allow_new_cluster && kind != BackupKind::Due {
-            extension.provenance.displaced = displaced;
+        if plan.kind != BackupKind::NewHistory && attempt.relation == TimelineRelation::Same {
+            plan.extension.provenance.identity = previous.provenance().identity;
         }
         let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == previous.number);
-        extension.clock = previous.clock().after(waited.unwrap_or_default().1);
-        Ok(BackupPlan { kind, uncompared, extension })
+        plan.extension.clock = previous.clock().after(waited.unwrap_or_default().1);
+        Ok(plan)
     }
 
-    async fn attempt(&self) -> Result<BackupAttempt<'_>, Error> {
-        let (cluster, scheduled) = (&self.source.provenance, self.options.scheduled);
-        let newest = &self.previous.extension.provenance;
-        Ok(BackupAttempt {
-            cluster,
-            newest,
-            legacy: self.source.legacy_relation(self.previous),
-            is_scheduled: scheduled.is_some(),
-            is_reserved: cluster.run != newest.run
-                && self.store.is_reserved(self.previous, &cluster.peer_urls).await?,
-            is_contested: scheduled.is_some_and(|it| {
-                it.is_contested
-                    || it.has_seen_rival && !newest.has_displaced(&cluster.timeline)
-                    || it.waited.0 != self.previous.number
-            }),
-        })
-    }
-
-    /// A compaction will hide that the cluster was rolled back, so the lost writes are held now.
-    async fn hold_after_rollback(&self) -> Result<(), Error> {
-        let (own, next) = (&self.source.provenance.timeline, self.catalog.next_number());
-        if own.compare(self.previous.timeline()) != TimelineRelation::Same
-            || self.catalog.is_held_at(next)
-        {
-            return Ok(());
+    /// Gathers the evidence. It skips the hash and the addresses if they cannot change the outcome.
+    async fn attempt(&self, kind: BackupKind) -> Result<BackupAttempt, Error> {
+        let Self { store, catalog, source, previous, .. } = *self;
+        let mut attempt = BackupAttempt {
+            relation: source.provenance.timeline.compare(previous.timeline()),
+            is_foreign: source.ledger.is_foreign(previous.provenance().identity),
+            placement: Placement::Elsewhere,
+            data: Continuity::Differs,
+        };
+        if attempt.decide() != (BackupAttempt { data: Continuity::Continues, ..attempt }).decide() {
+            let is_incremental = kind == BackupKind::Changes;
+            let input = if is_incremental { HashInput::Cached } else { HashInput::Stored };
+            attempt.data = source.compare(previous, input).await?;
         }
-        self.store.create(&hold_name(next), Vec::new()).await
+        if matches!(attempt.decide(), Succession::Refuse(_)) {
+            let overview = Overview::read(catalog).await?;
+            attempt.placement = overview.placement(store, &source.provenance).await?;
+        }
+        Ok(attempt)
     }
 
-    /// The backups of a copy, or of a cluster that has lost data, must not displace the good ones.
-    fn refusal(&self, why: BackupRefusal) -> Error {
+    /// The backups of a copy, or of a cluster that has lost its data, must not displace the good
+    /// ones.
+    async fn refuse(&self, attempt: BackupAttempt, why: BackupRefusal) -> Error {
         let (stored, current) = (self.previous.cluster_id(), &self.source.origin.cluster_id);
-        Error::new(format!(
+        let refusal = Error::refusal(format!(
             "{} has backups of cluster {stored:?}, and the data of cluster {current:?} at the \
-             endpoint does not continue them ({why}); if it was restored or replaced on purpose, \
-             pass --new-cluster{}",
+             endpoint does not continue them ({why}){}",
             self.store.describe(""),
-            if self.options.scheduled.is_some() { " to one `etcdctl backup save`" } else { "" }
-        ))
+            match self.options.scheduled {
+                Some(_) => "",
+                None => "; if it was restored or replaced on purpose, pass --new-cluster",
+            }
+        ));
+        // A compaction will hide that this etcd has lost writes, and will end the refusal.
+        let next = self.catalog.next_number();
+        if attempt.relation == TimelineRelation::Unknown
+            && stored == current
+            && !self.catalog.is_held_at(next)
+            && let Err(error) = self.store.create(&hold_name(next), Vec::new()).await
+        {
+            return refusal.and(&error);
+        }
+        refusal
     }
 
     async fn is_broken(&self) -> Result<bool, Error> {
@@ -294,6 +269,34 @@ impl Predecessor<'_> {
     }
 }
 
+/// Gives the first backup of a history the next free number. Otherwise another writer that saves
+/// more often than this backup takes would always come first.
+async fn renumber(
+    store: &Store,
+    source: &Source,
+    options: SaveOptions<'_>,
+    backup: &mut Manifest,
+) -> Result<(), Error> {
+    let catalog = Catalog::read(store).await?;
+    let newest = catalog.readable_before(u64::MAX).await?;
+    let Some(newest) = newest.filter(|newest| newest.number >= backup.number) else {
+        return Ok(());
+    };
+    // Otherwise another member of this cluster has just saved the same.
+    if options.allow_new_cluster
+        || newest.timeline().compare(backup.timeline()).differs()
+        || source.provenance.may_be_copy_of(newest.provenance())
+        || source.current_ledger().await?.is_foreign(newest.provenance().identity)
+    {
+        let number = catalog.next_number();
+        (backup.number, backup.chain.first) = (number, number);
+        backup.file = new_data_name(number, backup.kind);
+        // A restore by time needs the backups in order.
+        backup.time = backup.time.max(newest.time);
+    }
+    Ok(())
+}
+
 /// A forgotten flag must not put plain data into a store that was chosen for encrypted data.
 fn check_not_exposed(store: &Store, previous: &Manifest) -> Result<(), Error> {
     if previous.encryption.is_none() || store.encrypts() {
@@ -319,7 +322,7 @@ async fn seal(
         (backup.bytes, backup.sha256) = database::whole_digest(staged.path()).await?;
         let authorities = store.recipients.seal(&source.facts.authorities)?;
         let recipients = store.recipients.names.clone();
-        (backup.sample, backup.encryption) = (None, Some(Encryption { recipients, authorities }));
+        backup.encryption = Some(Encryption { recipients, authorities });
     }
     Ok(())
 }
@@ -332,15 +335,8 @@ fn describe(
     contents: Contents,
     data: &PendingFile,
 ) -> Result<Manifest, Error> {
-    let Contents { time, oldest_revision, revision, compact_revision, hash, sample } = contents;
+    let Contents { time, oldest_revision, revision, compact_revision, hash } = contents;
     let (bytes, sha256) = database::trailer(data.path())?;
-    let chain = Chain {
-        first: number,
-        began: time,
-        snapshot_bytes: bytes,
-        changes_bytes: 0,
-        previous_sha256: None,
-    };
     Ok(Manifest {
         number,
         kind,
@@ -352,9 +348,9 @@ fn describe(
         file: new_data_name(number, kind),
         bytes,
         sha256,
-        chain,
+        chain: Chain::starting_at(number, time, bytes),
         origin: source.origin.clone(),
-        sample,
+        sample: None,
         encryption: None,
         extension: Extension::default(),
     })

@@ -1,11 +1,9 @@
 //! The member from which a backup is made, and all requests to it.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use client::{Client, Code, Compare, Download, Get, Keys, Reason, Relation, Txn, Watch};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
@@ -16,15 +14,14 @@ use proto::etcdserverpb::HashKvResponse;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
-use recovery::TimelineRelation;
+use recovery::ledger::BackupLedger;
 use recovery::succession::{Continuity, Provenance};
 use recovery::times::TimeMap;
-use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
 use crate::database::{Input, KEY, LEASE, Leases, Output, TOMBSTONE, revision_key};
 use crate::error::Error;
-use crate::manifest::{Manifest, Origin, Sample, sha256};
+use crate::manifest::{Manifest, Origin, sha256};
 use crate::pending::PendingFile;
 
 /// How long a watch may send nothing although the member has more changes. A watch has no timeout
@@ -32,8 +29,8 @@ use crate::pending::PendingFile;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Leases whose TTL is requested at once. More would compete with the cluster's clients.
 const LEASE_REQUESTS_MAX: usize = 32;
-/// The keys from which a sample is chosen. All of them are rarely deleted before a backup.
-const RECENT_KEYS_MAX: usize = 8;
+/// How long a request retries once the member is chosen. No other member can take its place.
+const RETRY_TIME: Duration = Duration::from_secs(5);
 
 /// One member. All requests go to it, so that no answer is older than the one before.
 pub(crate) struct Source {
@@ -44,6 +41,7 @@ pub(crate) struct Source {
     has_namespace: bool,
     pub(crate) origin: Origin,
     pub(crate) provenance: Provenance,
+    pub(crate) ledger: BackupLedger,
     pub(crate) facts: BackupFactsResponse,
 }
 
@@ -63,7 +61,6 @@ pub(crate) struct Contents {
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
     pub(crate) hash: Option<u32>,
-    pub(crate) sample: Option<Sample>,
 }
 
 impl Source {
@@ -113,10 +110,7 @@ impl Source {
             Err(client::Error::Refused { code: Code::Unimplemented, .. }) => None,
             Err(error) => return Err(error.into()),
         };
-        let facts = match client.backup_facts(wanted).await {
-            Err(client::Error::Refused { code: Code::Unimplemented, .. }) => Default::default(),
-            facts => facts?,
-        };
+        let (facts, ledger) = read_facts(&client, wanted).await?;
         let registry_version = Some(facts.registry_version).filter(|version| *version > 0);
         let history = Some(facts.history.clone()).filter(|id| !id.is_empty());
         let (cluster_id, raft_index) = (format!("{:x}", header.cluster_id), status.raft_index);
@@ -133,24 +127,34 @@ impl Source {
             timeline: facts.timeline.parse().map_err(|error| Error::new(format!("{error}")))?,
             run: facts.run.clone(),
             peer_urls: facts.peer_urls.clone(),
-            ..Provenance::default()
+            member: header.member_id,
+            identity: None,
+            corruptions: ledger.corruptions.clone(),
         };
-        let has_namespace = !client.endpoints().is_empty() && has_namespace(&client).await?;
-        Ok(Self { client, revision: header.revision, has_namespace, origin, provenance, facts })
+        let is_remote = !client.endpoints().is_empty();
+        let has_namespace = is_remote && has_namespace(&client).await?;
+        let client = if is_remote { client.retrying_for(RETRY_TIME) } else { client };
+        let revision = header.revision;
+        Ok(Self { client, revision, has_namespace, origin, provenance, ledger, facts })
     }
 
-    /// What the cluster is to a backup, by the history IDs of release 0.1.3.
-    pub(crate) fn legacy_relation(&self, backup: &Manifest) -> TimelineRelation {
-        match &backup.origin.history {
-            _ if self.facts.restored_from == backup.history() => TimelineRelation::Descendant,
-            Some(history) if *history != self.facts.history => TimelineRelation::Unrelated,
-            Some(_) => TimelineRelation::Same,
-            None => TimelineRelation::Unknown,
-        }
+    /// The ledger, with the backups that the cluster has saved since this one began.
+    pub(crate) async fn current_ledger(&self) -> Result<BackupLedger, Error> {
+        self.client.get(Get::new("backup").count_only()).await?;
+        Ok(read_facts(&self.client, BackupFactsRequest::default()).await?.1)
     }
 
     /// Whether the member's data continues a backup.
     pub(crate) async fn compare(
+        &self,
+        backup: &Manifest,
+        input: HashInput,
+    ) -> Result<Continuity, Error> {
+        let hashes = self.compare_hashes(backup, input).await?;
+        Ok(self.provenance.continuity(backup.provenance(), backup.origin.raft_index, hashes))
+    }
+
+    async fn compare_hashes(
         &self,
         backup: &Manifest,
         input: HashInput,
@@ -162,30 +166,24 @@ impl Source {
         {
             return Ok(Continuity::Differs);
         }
-        let Some(now) = unless_compacted(self.hash(backup.revision, input).await)? else {
-            return Ok(Continuity::Unknown);
-        };
-        // Hashes are comparable only if the same revisions are compacted.
-        if let Some(hash) = backup.hash.filter(|_| now.compact_revision == backup.compact_revision)
-        {
-            if hash == now.hash || is_former_hash(&self.client, backup.revision, hash).await? {
-                return Ok(Continuity::Continues);
-            }
-            if !self.may_be_of_compaction(&now).await? {
-                return Ok(Continuity::Differs);
-            }
+        // Every history begins with revision 1, which has no keys.
+        if backup.revision == 1 {
+            return Ok(Continuity::Continues);
         }
-        let Some(then) = &backup.sample else {
-            // Every history begins with revision 1, which has no keys.
-            let is_empty = backup.revision == 1;
-            return Ok(if is_empty { Continuity::Continues } else { Continuity::Unknown });
-        };
-        Ok(match self.sample(Some(&then.key), backup.revision).await? {
-            Some(now) if now != *then => Continuity::Differs,
-            // A key that does not exist is missing in other histories too.
-            Some(now) if now.sha256 != sha256("") => Continuity::Continues,
-            _ => Continuity::Unknown,
-        })
+        let Some(hash) = backup.hash else { return Ok(Continuity::Unknown) };
+        // For its compacted revision, a member returns the hash from before the compaction, unless
+        // it is asked for the newest revision.
+        let asked = if backup.revision == backup.compact_revision { 0 } else { backup.revision };
+        // Hashes are comparable only if the same revisions are compacted.
+        let now = unless_compacted(self.hash(asked, input).await)?.filter(|now| {
+            (now.hash_revision, now.compact_revision) == (backup.revision, backup.compact_revision)
+        });
+        let Some(now) = now else { return Ok(Continuity::Unknown) };
+        if hash == now.hash || is_former_hash(&self.client, backup.revision, hash).await? {
+            return Ok(Continuity::Continues);
+        }
+        let is_unclear = self.may_be_of_compaction(&now).await?;
+        Ok(if is_unclear { Continuity::Unknown } else { Continuity::Differs })
     }
 
     /// The times of the revisions in a data file, as a manifest stores them.
@@ -217,17 +215,8 @@ impl Source {
         let input = Input::open(file.path(), "the member's snapshot".to_owned())?;
         let compacted = input.compact_revision()?;
         let oldest_revision = compacted.max(1);
-        let (mut revision, mut recent) = (oldest_revision, RecentKeys::default());
-        if let Some(last) = input.reader.last(KEY)? {
-            revision = revision.max(input.revision(&last.0)?);
-            recent.note(input.decode(last)?);
-        }
-        if recent.newest().is_none() {
-            for record in input.reader.records(KEY)? {
-                consume_budget().await;
-                recent.note(input.decode(record?)?);
-            }
-        }
+        let last = input.reader.last(KEY)?.map(|(key, _)| input.revision(&key)).transpose()?;
+        let revision = last.unwrap_or_default().max(oldest_revision);
         // For its compacted revision, a member returns the hash from before the compaction. It
         // computes a new hash if it is asked for the newest revision.
         let asked = if revision == compacted { 0 } else { revision };
@@ -244,7 +233,6 @@ impl Source {
             revision,
             compact_revision: hash.map_or(compacted, |hash| hash.compact_revision),
             hash: hash.map(|hash| hash.hash),
-            sample: self.sample(recent.newest(), revision).await?,
         })
     }
 
@@ -264,18 +252,12 @@ impl Source {
         let leases = self.leases().await?;
         let mut output = Output::new(file)?;
         output.bucket(KEY)?;
-        let mut sample = previous.sample.clone();
-        if revision != previous.revision {
-            let Some(recent) = self.copy_events(&mut output, previous.revision, revision).await?
-            else {
-                return Ok(None);
-            };
-            // A watch can start at the compacted revision, but may miss some of its events.
-            if self.is_compacted(previous.revision).await? {
-                return Ok(None);
-            }
-            let key = recent.newest().or(previous.sample.as_ref().map(|sample| &sample.key[..]));
-            sample = self.sample(key, revision).await?;
+        // A watch can start at the compacted revision, but may miss some of its events.
+        if revision != previous.revision
+            && (!self.copy_events(&mut output, previous.revision, revision).await?
+                || self.is_compacted(previous.revision).await?)
+        {
+            return Ok(None);
         }
         output.bucket(LEASE)?;
         output.put_leases(&leases).await?;
@@ -286,35 +268,34 @@ impl Source {
             revision,
             compact_revision: hash.compact_revision,
             hash: Some(hash.hash),
-            sample,
         }))
     }
 
-    /// Writes the revisions after `after` and up to `last` as etcd stores them. Returns `None` if
-    /// revisions are missing.
+    /// Writes the revisions after `after` and up to `last` as etcd stores them. Returns whether
+    /// all of them were there.
     async fn copy_events(
         &self,
         output: &mut Output<'_>,
         after: i64,
         last: i64,
-    ) -> Result<Option<RecentKeys>, Error> {
+    ) -> Result<bool, Error> {
         let silent =
             |at| Error::new(format!("the member stopped sending changes after revision {at}"));
         let watch = self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after + 1));
         let mut fragments = timeout(SILENCE_MAX, watch).await.map_err(|_| silent(after))??;
-        let (mut revision, mut sub, mut recent) = (after, 0, RecentKeys::default());
+        let (mut revision, mut sub) = (after, 0);
         loop {
             let response = timeout(SILENCE_MAX, fragments.next()).await;
             let response = response.map_err(|_| silent(revision))?;
-            let Some(response) = unless_compacted(response)? else { return Ok(None) };
+            let Some(response) = unless_compacted(response)? else { return Ok(false) };
             for event in response.events {
                 let is_deletion = event.r#type() == EventType::Delete;
                 let mut record = event.kv.unwrap_or_default();
                 match record.mod_revision - revision {
                     0 => sub += 1,
-                    _ if revision == last => return Ok(Some(recent)),
+                    _ if revision == last => return Ok(true),
                     1 => (revision, sub) = (record.mod_revision, 0),
-                    _ => return Ok(None),
+                    _ => return Ok(false),
                 }
                 let mut key = revision_key(revision, sub);
                 if is_deletion {
@@ -322,11 +303,10 @@ impl Source {
                     record = KeyValue { key: record.key, ..KeyValue::default() };
                 }
                 output.put(&key, &record.encode_to_vec()).await?;
-                recent.note(record);
             }
             // The last revision may continue in the next fragment.
             if revision >= last && !response.fragment {
-                return Ok(Some(recent));
+                return Ok(true);
             }
         }
     }
@@ -344,16 +324,6 @@ impl Source {
             }
         }
         Ok(leases)
-    }
-
-    /// Returns `None` if there is no key, the revision is compacted, or a namespace hides the key.
-    async fn sample(&self, key: Option<&[u8]>, revision: i64) -> Result<Option<Sample>, Error> {
-        let Some(key) = key.filter(|_| !self.has_namespace) else { return Ok(None) };
-        let get = Get::new(Keys::one(key.to_vec())).revision(revision);
-        Ok(unless_compacted(self.client.get(get).await)?.map(|answer| {
-            let record = answer.kvs.first().map(Message::encode_to_vec).unwrap_or_default();
-            Sample { key: key.to_vec(), sha256: sha256(record) }
-        }))
     }
 
     async fn is_compacted(&self, revision: i64) -> Result<bool, Error> {
@@ -384,6 +354,20 @@ impl Source {
     }
 }
 
+/// etcd and releases up to 0.1.2 have no facts.
+async fn read_facts(
+    client: &Client,
+    wanted: BackupFactsRequest,
+) -> Result<(BackupFactsResponse, BackupLedger), Error> {
+    let facts = match client.backup_facts(wanted).await {
+        Err(client::Error::Refused { code: Code::Unimplemented, .. }) => Default::default(),
+        facts => facts?,
+    };
+    let malformed = |error| Error::new(format!("the member's backup ledger is malformed: {error}"));
+    let ledger = BackupLedger::decode(&facts.ledger[..]).map_err(malformed)?;
+    Ok((facts, ledger))
+}
+
 /// A member rejects a comparison of the empty key, but a proxy adds its namespace to the key first.
 async fn has_namespace(client: &Client) -> Result<bool, client::Error> {
     match client.txn(Txn::new().when([Compare::version("", Relation::Equal, 0)])).await {
@@ -403,27 +387,6 @@ pub(crate) async fn is_former_hash(
         Err(client::Error::Refused { code: Code::Unimplemented, .. }) => Ok(false),
         Err(error) if error.reason() == Reason::Compacted => Ok(false),
         Err(error) => Err(error),
-    }
-}
-
-/// The keys that were written last and not deleted afterwards, the oldest first.
-#[derive(Default)]
-struct RecentKeys(VecDeque<Bytes>);
-
-impl RecentKeys {
-    fn note(&mut self, record: KeyValue) {
-        self.0.retain(|key| *key != record.key);
-        // A deletion has no version, and neither has the record that `--bump-revision` adds.
-        if record.version > 0 {
-            self.0.push_back(record.key);
-        }
-        if self.0.len() > RECENT_KEYS_MAX {
-            self.0.pop_front();
-        }
-    }
-
-    fn newest(&self) -> Option<&[u8]> {
-        self.0.back().map(|key| &key[..])
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
@@ -13,7 +13,9 @@ use crate::database::{self, Input};
 use crate::encryption::{Identities, Recipients};
 use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
+use crate::names::{manifest_name, split_number};
 use crate::pending::{PendingFile, sync_parent};
+use crate::snapshot_file;
 
 /// A manifest contains one key, with up to four characters for each byte. This limit allows the
 /// largest requests that etcd recommends, 10 MiB.
@@ -21,6 +23,13 @@ pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
 
 /// The pauses between attempts to reserve a restore. Another machine syncs its file in their sum.
 const RESERVE_PAUSES: [Duration; 20] = [Duration::from_millis(250); 20];
+
+/// An unfinished file that has not changed for this long is removed even if it is locked. NFS can
+/// keep the lock of a dead machine.
+const ABANDONED_AFTER: Duration = Duration::from_hours(6);
+
+/// The name of each unfinished file begins with this text.
+const UNFINISHED_PREFIX: &str = "backup-next";
 
 /// A directory, or a prefix in a bucket.
 pub struct Store {
@@ -33,12 +42,18 @@ pub struct Store {
 enum StoreLocation {
     Directory(PathBuf),
     Bucket(Bucket),
+    Snapshot(PathBuf),
 }
 
 impl Store {
     /// A store in a directory. The first backup creates the directory, but not its parents.
     pub fn directory(path: PathBuf) -> Self {
         Self::at(StoreLocation::Directory(path))
+    }
+
+    /// A store whose only backup is a snapshot file. It can only be read.
+    pub fn snapshot(path: PathBuf) -> Self {
+        Self::at(StoreLocation::Snapshot(path))
     }
 
     /// A store at `bucket` or `bucket/prefix`. The bucket must exist. The scheme is `s3`, or `gs`
@@ -105,24 +120,36 @@ impl Store {
         self.delete(&name).await.or_else(|error| self.bucket().map(drop).ok_or(error))
     }
 
-    /// Whether one of these peer URLs has [reserved](Self::reserve_restore) the backup.
-    pub(crate) async fn is_reserved(
-        &self,
-        backup: &Manifest,
-        urls: &[String],
-    ) -> Result<bool, Error> {
-        let name = reservation_name(backup);
-        let exists = match &self.location {
-            StoreLocation::Directory(path) => path.join(&name).exists(),
-            StoreLocation::Bucket(bucket) => {
-                bucket.list(&name).await?.iter().any(|it| it.name == name)
+    /// The numbers of the backups that one of these peer URLs has
+    /// [reserved](Self::reserve_restore).
+    pub(crate) async fn reservations_of(&self, urls: &[String]) -> Result<Vec<u64>, Error> {
+        let mut numbers = Vec::new();
+        for Listed { name, .. } in self.list("restore-").await? {
+            let Some((number, digest)) = name.trim_start_matches("restore-").split_once('-') else {
+                continue;
+            };
+            if let (Ok(number), 12) = (number.parse::<u64>(), digest.len()) {
+                let owner = self.read(&name).await?;
+                numbers.extend(urls.iter().any(|url| url.as_bytes() == owner).then_some(number));
             }
-        };
-        if !exists {
-            return Ok(false);
         }
-        let owner = self.read(&name).await?;
-        Ok(urls.iter().any(|url| url.as_bytes() == owner))
+        Ok(numbers)
+    }
+
+    /// Removes the unfinished files of processes that have died. The new `staged` file shows the
+    /// time of the file server, whose clock may differ from this one.
+    pub(crate) async fn remove_abandoned(&self, staged: &PendingFile) -> Result<(), Error> {
+        let StoreLocation::Directory(path) = &self.location else { return Ok(()) };
+        let now = modified(staged.path()).map_err(Error::file("read", staged.path()))?;
+        for Listed { name, .. } in self.list("backup-").await? {
+            // Release 0.1.4 names an unfinished manifest after its number.
+            let is_unfinished = name.starts_with(UNFINISHED_PREFIX) && name.ends_with(".part")
+                || split_number(&name).is_some_and(|(_, end)| end == ".json.part");
+            if is_unfinished && is_abandoned(&path.join(&name), now) {
+                self.delete(&name).await?;
+            }
+        }
+        Ok(())
     }
 
     fn at(location: StoreLocation) -> Self {
@@ -153,22 +180,28 @@ impl Store {
         match &self.location {
             StoreLocation::Directory(path) => format!("{:?}", path.join(name)),
             StoreLocation::Bucket(bucket) => bucket.describe(name),
+            StoreLocation::Snapshot(path) => format!("{path:?}"),
         }
     }
 
-    /// Lists the files. Those of a directory have no times.
-    pub(crate) async fn list(&self) -> Result<Vec<Listed>, Error> {
+    /// Lists the files whose names start with a prefix. Those of a directory have no times.
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<Listed>, Error> {
         let listed = |entry: DirEntry| Listed {
             name: entry.file_name().display().to_string(),
             written_s: 0,
             bytes: fs::metadata(entry.path()).ok().map(|about| about.len()),
         };
-        match &self.location {
+        let mut files: Vec<Listed> = match &self.location {
             StoreLocation::Directory(path) => fs::read_dir(path)
                 .and_then(|entries| entries.map(|entry| entry.map(listed)).collect())
-                .map_err(Error::file("list", path)),
-            StoreLocation::Bucket(bucket) => bucket.list("backup-").await,
-        }
+                .map_err(Error::file("list", path))?,
+            StoreLocation::Bucket(bucket) => bucket.list(prefix).await?,
+            StoreLocation::Snapshot(_) => [manifest_name(1), snapshot_file::DATA_NAME.to_owned()]
+                .map(|name| Listed { name, written_s: 0, bytes: None })
+                .into(),
+        };
+        files.retain(|file| file.name.starts_with(prefix));
+        Ok(files)
     }
 
     /// Reads a manifest.
@@ -182,6 +215,7 @@ impl Store {
                 Ok(bytes.into())
             }
             StoreLocation::Bucket(bucket) => bucket.get(name).await,
+            StoreLocation::Snapshot(path) => Ok(snapshot_file::manifest(path)?.encode().into()),
         }
     }
 
@@ -189,11 +223,12 @@ impl Store {
     pub(crate) async fn create(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
         match &self.location {
             StoreLocation::Directory(path) => {
-                let file = pending(path, name)?;
+                let file = pending(path)?;
                 file.append(&bytes)?;
                 file.publish(&path.join(name))
             }
             StoreLocation::Bucket(bucket) => bucket.create(name, bytes.into()).await,
+            StoreLocation::Snapshot(path) => Err(read_only(path)),
         }
     }
 
@@ -206,7 +241,7 @@ impl Store {
         }
         // An attempt that was killed, or the operator, may just have created the directory.
         home::sync_ancestors(path).map_err(Error::file("fsync the path of", path))?;
-        pending(path, "backup-next")
+        pending(path)
     }
 
     /// Stores a file from [`stage`](Self::stage) as the data of a backup.
@@ -214,6 +249,7 @@ impl Store {
         match &self.location {
             StoreLocation::Directory(path) => data.publish(&path.join(&backup.file)),
             StoreLocation::Bucket(bucket) => bucket.upload(&backup.file, &data, backup.bytes).await,
+            StoreLocation::Snapshot(path) => Err(read_only(path)),
         }
     }
 
@@ -241,6 +277,7 @@ impl Store {
     ) -> Result<(PathBuf, Option<PendingFile>), ReadFailure> {
         let (path, copy) = match &self.location {
             StoreLocation::Directory(path) => (path.join(&backup.file), None),
+            StoreLocation::Snapshot(path) => (path.clone(), None),
             StoreLocation::Bucket(bucket) => {
                 let copy = self.temporary()?;
                 bucket.download(&backup.file, &copy, backup.bytes).await?;
@@ -275,6 +312,7 @@ impl Store {
                 }
             },
             StoreLocation::Bucket(bucket) => bucket.delete(name).await,
+            StoreLocation::Snapshot(path) => Err(read_only(path)),
         }
     }
 }
@@ -284,8 +322,24 @@ fn reservation_name(backup: &Manifest) -> String {
     format!("restore-{}-{:.12}", backup.number, backup.sha256)
 }
 
-/// A file of root goes to the owner of the directory, whose next backup must read it.
-fn pending(directory: &Path, name: &str) -> Result<PendingFile, Error> {
+fn read_only(snapshot: &Path) -> Error {
+    Error::new(format!("{snapshot:?} is a snapshot file, and no backup target"))
+}
+
+fn modified(path: &Path) -> std::io::Result<SystemTime> {
+    path.metadata()?.modified()
+}
+
+fn is_abandoned(unfinished: &Path, now: SystemTime) -> bool {
+    let age = modified(unfinished).ok().and_then(|time| now.duration_since(time).ok());
+    age > Some(ABANDONED_AFTER)
+        || File::options().write(true).open(unfinished).is_ok_and(|file| file.try_lock().is_ok())
+}
+
+/// Creates a file with a name of its own, so that no other process can block it with a lock. A file
+/// of root goes to the owner of the directory, whose next backup must read it.
+fn pending(directory: &Path) -> Result<PendingFile, Error> {
+    let name = format!("{UNFINISHED_PREFIX}-{:016x}", fastrand::u64(..));
     let file = PendingFile::beside(&directory.join(name))?;
     if let (Ok(own), Ok(parent)) = (file.file().metadata(), directory.metadata())
         && own.uid() == 0

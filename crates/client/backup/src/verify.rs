@@ -10,10 +10,10 @@ use std::time::Duration;
 use client::{Client, Get, Keys, Options};
 use tokio::time::{sleep, timeout};
 
-use crate::catalog::RestorePoint;
 use crate::error::Error;
 use crate::pending::PendingFile;
 use crate::restore::{Auth, RestoreOptions, Restored, merge};
+use crate::select::RestorePoint;
 use crate::source::is_former_hash;
 use crate::store::Store;
 

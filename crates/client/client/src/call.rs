@@ -162,7 +162,9 @@ impl Client {
         let (mut deadline, mut renewals, mut pauses) = (self.deadline(), 0, 0);
         loop {
             let token = self.tokens.get(deadline).await?;
-            let (caller, deadlines) = (self.caller(&token), Deadlines::both(deadline));
+            let attempts = deadline.or_else(|| Instant::now().checked_add(self.retry_time?));
+            let (caller, deadlines) =
+                (self.caller(&token), Deadlines { attempts, answer: deadline });
             let error = match self.pool.call(deadlines, repeat, &caller, attempt).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => Error::from(failure),

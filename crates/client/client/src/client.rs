@@ -67,6 +67,7 @@ pub struct Client {
     pub(crate) timeout: Option<Duration>,
     pub(crate) require_leader: bool,
     pub(crate) waits_at_rate_limit: bool,
+    pub(crate) retry_time: Option<Duration>,
     /// For requests that continue after their callers have gone.
     pub(crate) runtime: Handle,
     pub(crate) unfinished: Unfinished,
@@ -129,6 +130,7 @@ impl Client {
             timeout: options.timeout,
             require_leader: false,
             waits_at_rate_limit: false,
+            retry_time: None,
             runtime: Handle::current(),
             unfinished: Unfinished::default(),
             options: Arc::new(options),
@@ -188,6 +190,12 @@ impl Client {
     /// The same client with another timeout.
     pub fn with_timeout(&self, timeout: Option<Duration>) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// The same client, whose calls without a timeout connect and retry only for this long. A
+    /// connected member still has unlimited time to respond.
+    pub fn retrying_for(&self, time: Duration) -> Self {
+        Self { retry_time: Some(time), ..self.clone() }
     }
 
     /// The same client, whose calls wait for up to a minute while the user is at its rate limit.

@@ -6,6 +6,7 @@
 //! | module | decides | used by |
 //! |---|---|---|
 //! | [`TimelineGate`] | which peer messages are accepted | `node`, `host` |
+//! | [`ledger`] | which backups are a cluster's own | `state`, `backup` |
 //! | [`succession`] | whether a cluster may add a backup to a target | `backup` |
 //! | [`retention`] | what has expired, and which backup a time selects | `backup`, `autopilot` |
 //! | [`scrub`] | which backup is read back next | `autopilot` |
@@ -36,6 +37,7 @@
 extern crate alloc;
 
 mod gate;
+pub mod ledger;
 pub mod retention;
 pub mod scrub;
 pub mod succession;

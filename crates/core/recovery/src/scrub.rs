@@ -1,12 +1,13 @@
 //! Chooses the backups that a member reads back, so that damage shows before a restore.
 //!
 //! The member cycles through the newest chain. Each save allows it to read as many bytes as it has
-//! written, and a little more.
+//! written, and a little more for the time that has passed.
 
 use core::ops::RangeInclusive;
+use core::time::Duration;
 
-/// The extra bytes for each save. With the default interval, this is 1.2 GB a day.
-const EXTRA_BYTES: u64 = 4 << 20;
+/// The extra bytes for each second, which are 1.2 GB a day.
+const EXTRA_BYTES_PER_S: u64 = 14_000;
 
 /// The most backups that are read after one save. Each takes two requests to a bucket.
 const BACKUPS_MAX: u64 = 8;
@@ -16,15 +17,22 @@ const BACKUPS_MAX: u64 = 8;
 pub struct ScrubBudget {
     next: u64,
     bytes: u64,
+    /// What each save adds to the bytes that it has written.
+    extra_bytes: u64,
 }
 
 impl ScrubBudget {
+    /// Sets the time between two saves.
+    pub fn set_interval(&mut self, interval: Duration) {
+        self.extra_bytes = interval.as_secs().saturating_mul(EXTRA_BYTES_PER_S);
+    }
+
     /// Records a save. Returns the backups to offer to [`take`](Self::take), until it declines.
     pub fn saved(&mut self, chain: RangeInclusive<u64>, bytes: u64) -> RangeInclusive<u64> {
         if !chain.contains(&self.next) {
-            *self = Self { next: *chain.start(), bytes: 0 };
+            *self = Self { next: *chain.start(), bytes: 0, ..*self };
         }
-        self.bytes = self.bytes.saturating_add(bytes).saturating_add(EXTRA_BYTES);
+        self.bytes = self.bytes.saturating_add(bytes).saturating_add(self.extra_bytes);
         self.next..=(self.next + BACKUPS_MAX - 1).min(*chain.end())
     }
 
@@ -32,7 +40,7 @@ impl ScrubBudget {
     pub fn take(&mut self, bytes: u64, newest: u64) -> bool {
         let Some(left) = self.bytes.checked_sub(bytes) else { return false };
         // Backups are numbered from 1, so 0 starts the next cycle.
-        *self = Self { next: if self.next == newest { 0 } else { self.next + 1 }, bytes: left };
+        (self.next, self.bytes) = (if self.next == newest { 0 } else { self.next + 1 }, left);
         true
     }
 }
@@ -43,13 +51,27 @@ mod tests {
 
     #[test]
     fn every_backup_is_read_again_and_again_within_the_budget() {
-        let size = |number| if number == 1 { 10 * EXTRA_BYTES } else { 100 };
+        let size = |number| if number == 1 { 40 << 20 } else { 100 };
         let (mut budget, mut reads) = (ScrubBudget::default(), [0; 101]);
         for newest in 1..=100 {
+            budget.set_interval(Duration::from_mins(5));
             let offered = budget.saved(1..=newest, size(newest));
             let taken = offered.take_while(|number| budget.take(size(*number), newest));
             taken.for_each(|number| reads[number as usize] += 1);
         }
         assert!(reads[1..50].iter().all(|count| (3..=11).contains(count)), "{reads:?}");
+    }
+
+    #[test]
+    fn a_short_interval_does_not_repeat_the_download_of_a_snapshot() {
+        let size = |number| if number == 1 { 16 << 20 } else { 12_000 };
+        let (mut budget, mut snapshot_reads) = (ScrubBudget::default(), 0);
+        for newest in 1..=600 {
+            budget.set_interval(Duration::from_secs(1));
+            let offered = budget.saved(1..=newest, size(newest));
+            let taken = offered.take_while(|number| budget.take(size(*number), newest));
+            snapshot_reads += taken.filter(|number| *number == 1).count();
+        }
+        assert_eq!(snapshot_reads, 1);
     }
 }

@@ -2,13 +2,16 @@
 //!
 //! | the cluster's timeline is | its data continues the backup | cannot be compared | differs |
 //! |---|---|---|---|
-//! | the backup's | continues | new chain | refused |
-//! | unknown, like the backup's | continues | new chain, with a hold | refused |
-//! | unrelated, or lost | new chain, with a hold | refused | refused |
+//! | the backup's, and the backup is its own | continues | new chain | hold |
+//! | the backup's, but another writer has saved it | hold | hold | hold |
+//! | an ancestor, or a fork at a known address | hold | hold | hold |
+//! | a fork at other addresses | refused | refused | refused |
+//! | unknown, as with etcd | continues | new chain | refused |
+//! | unrelated | hold | refused | refused |
 //!
-//! A fork is either a recovery or a copy, such as a restore drill. It takes the target over only if
-//! it runs at an address of the saved cluster, and that cluster has stopped saving. If the guess is
-//! wrong, the saved cluster takes the target back as soon as the fork stops saving.
+//! A cluster for which `etcdd init --restore` has chosen the target gets a hold instead of a
+//! refusal. A hold is harmless if it was needless: the backup is a full one, and
+//! [retention](crate::retention::expired_backups) keeps all earlier ones.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,7 +19,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use units::planted;
 
-use crate::timeline::{ANCESTORS_MAX, ForkCause, Timeline, TimelineId, TimelineRelation};
+use crate::ledger::Corruption;
+use crate::timeline::{Timeline, TimelineRelation};
 
 /// Where a backup comes from. etcd and releases up to 0.1.3 report none of this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -24,15 +28,17 @@ use crate::timeline::{ANCESTORS_MAX, ForkCause, Timeline, TimelineId, TimelineRe
 pub struct Provenance {
     /// The cluster's timeline.
     pub timeline: Timeline,
-    /// A random ID that changes with each start of the member that was read.
+    /// A random ID that changes whenever the member that was read starts or gets new data.
     pub run: String,
     /// The sorted peer URLs of the cluster.
     pub peer_urls: Vec<String>,
-    /// The seconds between its scheduled backups; 0 if that is not known.
-    pub interval_s: u64,
-    /// The timelines that have lost the target without an operator's decision. They can take it
-    /// back until the next full backup is due.
-    pub displaced: Vec<TimelineId>,
+    /// The ID of that member; 0 in the backups of release 0.1.4.
+    pub member: u64,
+    /// The identity that the cluster has committed for this backup. A manual backup repeats that
+    /// of the backup before it, so that it cannot hide the writer.
+    pub identity: Option<u64>,
+    /// The corruptions that the cluster knew.
+    pub corruptions: Vec<Corruption>,
 }
 
 /// What a comparison of the data shows about a cluster and a backup.
@@ -42,38 +48,43 @@ pub enum Continuity {
     Continues,
     /// It has not.
     Differs,
-    /// A compaction has removed the evidence.
+    /// There is no proof of either.
     Unknown,
 }
 
-/// A cluster that wants to add a backup, and the newest backup in the target.
+/// Where a cluster runs, compared with the writers of a target.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Placement {
+    /// `etcdd init --restore` has chosen the target for it, and nothing was saved since.
+    Chosen,
+    /// It has an address of a cluster that has saved there, or has chosen the target earlier.
+    Known,
+    /// It has only other addresses.
+    Elsewhere,
+}
+
+/// A cluster that wants to add a backup, compared with the newest backup in the target.
 #[derive(Clone, Copy, Debug)]
-pub struct BackupAttempt<'a> {
-    /// The cluster.
-    pub cluster: &'a Provenance,
-    /// The newest backup.
-    pub newest: &'a Provenance,
-    /// What the cluster is to the backup by the history IDs of release 0.1.3.
-    pub legacy: TimelineRelation,
-    /// Whether a member saves by itself.
-    pub is_scheduled: bool,
-    /// Whether an operator has chosen this target for the cluster with `etcdd init --restore`.
-    pub is_reserved: bool,
-    /// Whether the newest backup's cluster may still be saving.
-    pub is_contested: bool,
+pub struct BackupAttempt {
+    /// What its timeline is to the backup's.
+    pub relation: TimelineRelation,
+    /// Whether the backup has an identity that the cluster has not committed.
+    pub is_foreign: bool,
+    /// Where it runs.
+    pub placement: Placement,
+    /// Whether its data continues the backup.
+    pub data: Continuity,
 }
 
 /// How a backup follows the newest one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Succession {
     /// It may extend the chain.
     Continue,
     /// It starts a chain of the same history.
     NewChain,
     /// It starts a chain, and retention holds the earlier ones.
-    Unproven,
-    /// The same, for another timeline. These timelines may take the target back.
-    Takeover(Vec<TimelineId>),
+    Hold,
     /// It needs an operator's decision.
     Refuse(BackupRefusal),
 }
@@ -87,94 +98,104 @@ pub enum BackupRefusal {
     /// The cluster is a fork at other addresses.
     #[error("the backup lists none of its addresses, so it may be a copy")]
     Elsewhere,
-    /// The cluster may be a copy, and the original may be alive.
-    #[error("another cluster may still be saving there")]
-    Contested,
+}
+
+impl BackupAttempt {
+    /// Decides how the backup follows.
+    #[must_use]
+    pub fn decide(self) -> Succession {
+        use TimelineRelation::{Ancestor, Descendant, Diverged, Same, Unknown, Unrelated};
+
+        match (self.relation, self.data) {
+            (Same, _) if self.is_foreign && !planted!(IdentityIgnored) => Succession::Hold,
+            (Same | Unknown, Continuity::Continues) => Succession::Continue,
+            (Same | Unknown, Continuity::Unknown) => Succession::NewChain,
+            (Same | Ancestor, _) | (Unrelated, Continuity::Continues) => Succession::Hold,
+            _ if self.placement == Placement::Chosen => Succession::Hold,
+            (Descendant | Diverged, _) => match self.placement {
+                Placement::Elsewhere if !planted!(CopyTakesBackups) => {
+                    Succession::Refuse(BackupRefusal::Elsewhere)
+                }
+                _ => Succession::Hold,
+            },
+            (Unknown | Unrelated, _) => Succession::Refuse(BackupRefusal::OtherHistory),
+        }
+    }
 }
 
 impl Provenance {
-    /// Whether that timeline may take the target back.
+    /// Whether this member's data continues a backup that was saved at a Raft index. `hashes` is
+    /// the result of comparing their revisions and hashes.
     #[must_use]
-    pub fn has_displaced(&self, other: &Timeline) -> bool {
-        other.id.is_some_and(|id| self.displaced.contains(&id))
+    pub fn continuity(&self, backup: &Self, index: u64, hashes: Continuity) -> Continuity {
+        // Data only moves forward within one run.
+        let is_same_run = !self.run.is_empty() && self.run == backup.run;
+        let is_same_timeline = self.timeline.compare(&backup.timeline) == TimelineRelation::Same;
+        match hashes {
+            _ if is_same_timeline && self.has_corruption_after(index) => Continuity::Unknown,
+            Continuity::Unknown if is_same_timeline && self.may_be_copy_of(backup) => {
+                Continuity::Differs
+            }
+            Continuity::Unknown if is_same_run || planted!(UnknownContinuesChain) => {
+                Continuity::Continues
+            }
+            hashes => hashes,
+        }
+    }
+
+    /// Whether a CORRUPT alarm or a repair has followed this Raft index.
+    #[must_use]
+    pub fn has_corruption_after(&self, index: u64) -> bool {
+        self.corruptions.iter().any(|corruption| corruption.index > index)
+    }
+
+    /// Whether this cluster has found the member of a backup corrupt after that Raft index.
+    #[must_use]
+    pub fn distrusts(&self, backup: &Self, index: u64) -> bool {
+        let names_it = |found: &Corruption| found.member == backup.member && found.index > index;
+        backup.member != 0
+            && self.timeline.compare(&backup.timeline) == TimelineRelation::Same
+            && self.corruptions.iter().any(names_it)
+    }
+
+    /// Whether a backup has no identity, and comes from other addresses. Only its hash can then
+    /// tell a cluster that has moved from a copy.
+    #[must_use]
+    pub fn may_be_copy_of(&self, backup: &Self) -> bool {
+        backup.identity.is_none() && !self.shares_address(backup)
+    }
+
+    /// Whether both clusters have a peer URL in common.
+    #[must_use]
+    pub fn shares_address(&self, other: &Self) -> bool {
+        self.peer_urls.iter().any(|url| other.peer_urls.contains(url))
     }
 }
 
-impl BackupAttempt<'_> {
-    /// Decides how the backup follows, given the comparison of the data.
-    #[must_use]
-    pub fn decide(&self, data: Continuity) -> Succession {
-        let Self { cluster, newest, .. } = self;
-        // Only a restart can roll a member back.
-        let is_same_run = !cluster.run.is_empty() && cluster.run == newest.run;
-        if data == Continuity::Unknown && (is_same_run || planted!(UnknownContinuesChain)) {
-            return Succession::Continue;
-        }
-        match (self.relation(), data) {
-            (relation, _) if relation.is_fork() => self.decide_fork(relation),
-            // A copy keeps its timeline unless it is forced, and an older cluster has none.
-            _ if self.is_contested && !newest.peer_urls.is_empty() && !self.is_in_place() => {
-                Succession::Refuse(BackupRefusal::Contested)
+/// Whether two clusters have taken turns in a target. `tips` are the last backup before each hold
+/// and the newest one, oldest first.
+///
+/// A restore, a force and one rolled-back disk each replace a writer. But a timeline that returns,
+/// or that runs in two places, shows that the writer before it has not ended.
+#[must_use]
+pub fn has_second_writer(tips: &[&Provenance]) -> bool {
+    tips.iter().enumerate().any(|(at, earlier)| {
+        tips[at + 1..].iter().enumerate().any(|(between, later)| {
+            match later.timeline.compare(&earlier.timeline) {
+                TimelineRelation::Same => between > 0 || !later.shares_address(earlier),
+                relation => relation == TimelineRelation::Ancestor,
             }
-            (TimelineRelation::Unrelated, Continuity::Continues) if !is_same_run => {
-                Succession::Unproven
-            }
-            (_, Continuity::Continues) => Succession::Continue,
-            (TimelineRelation::Same, Continuity::Unknown) => Succession::NewChain,
-            (TimelineRelation::Unknown, Continuity::Unknown) => Succession::Unproven,
-            _ => Succession::Refuse(BackupRefusal::OtherHistory),
-        }
-    }
-
-    fn relation(&self) -> TimelineRelation {
-        let (own, saved) = (&self.cluster.timeline, &self.newest.timeline);
-        let has_same_members =
-            !self.newest.peer_urls.is_empty() && self.newest.peer_urls == self.cluster.peer_urls;
-        match own.compare(saved) {
-            // The restored backup can be older than the cluster's first timeline.
-            TimelineRelation::Unknown | TimelineRelation::Unrelated if self.legacy.is_fork() => {
-                self.legacy
-            }
-            TimelineRelation::Unknown if saved.id.is_some() => TimelineRelation::Unrelated,
-            // History IDs survive `--force-new-cluster`, but the list of members does not.
-            TimelineRelation::Unknown if self.legacy.differs() || has_same_members => self.legacy,
-            relation => relation,
-        }
-    }
-
-    fn is_in_place(&self) -> bool {
-        self.cluster.peer_urls.iter().any(|url| self.newest.peer_urls.contains(url))
-    }
-
-    fn decide_fork(&self, relation: TimelineRelation) -> Succession {
-        let Self { cluster, newest, .. } = self;
-        let is_in_place = self.is_in_place();
-        let was_displaced = newest.has_displaced(&cluster.timeline);
-        if self.is_reserved {
-            return Succession::Takeover(Vec::new());
-        }
-        let cause = cluster.timeline.ancestors.first().map(|fork| fork.cause);
-        let may_guess = self.is_scheduled || cause == Some(ForkCause::Forced);
-        if !was_displaced && (relation == TimelineRelation::Ancestor || !may_guess) {
-            Succession::Refuse(BackupRefusal::OtherHistory)
-        } else if !is_in_place && !planted!(CopyTakesBackups) {
-            Succession::Refuse(BackupRefusal::Elsewhere)
-        } else if self.is_contested {
-            Succession::Refuse(BackupRefusal::Contested)
-        } else {
-            let displaced = newest.timeline.id.iter().chain(&newest.displaced);
-            let displaced = displaced.filter(|id| Some(**id) != cluster.timeline.id);
-            Succession::Takeover(displaced.take(ANCESTORS_MAX).copied().collect())
-        }
-    }
+        })
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use alloc::vec;
 
-    use super::BackupRefusal::{Contested, Elsewhere, OtherHistory};
-    use super::Succession::{Continue, NewChain, Refuse, Takeover, Unproven};
+    use super::BackupRefusal::OtherHistory;
+    use super::Succession::{Continue, Hold, NewChain, Refuse};
+    use super::TimelineRelation::{Ancestor, Descendant, Diverged, Same, Unknown, Unrelated};
     use super::*;
 
     fn at(url: &str, timeline: &str) -> Provenance {
@@ -182,50 +203,63 @@ mod tests {
         Provenance { timeline, peer_urls, ..Provenance::default() }
     }
 
-    fn attempt<'a>(cluster: &'a Provenance, newest: &'a Provenance) -> BackupAttempt<'a> {
-        let (legacy, is_reserved, is_contested) = (TimelineRelation::Unknown, false, false);
-        BackupAttempt { cluster, newest, legacy, is_scheduled: true, is_reserved, is_contested }
-    }
-
     #[test]
-    fn without_evidence_only_the_same_process_extends_a_chain() {
-        let running = Provenance { run: "1".into(), ..at("here", "a") };
-        for (cluster, newest, expected) in [
-            (running.clone(), running, Continue),
-            (at("here", "a"), at("here", "a"), NewChain),
-            (at("here", "a"), at("here", ""), Unproven),
-            (at("here", ""), at("here", "a"), Refuse(OtherHistory)),
-            (at("here", "b"), at("here", "a"), Refuse(OtherHistory)),
-            (at("here", "a"), at("here", "b,a@5"), Refuse(OtherHistory)),
-            (at("there", "b,a@5"), at("here", "a"), Refuse(Elsewhere)),
-            (at("here", "b,a@5"), at("here", "a"), Takeover(vec![TimelineId(0xa)])),
+    fn only_three_writers_are_refused() {
+        let (other, copy) = (Refuse(OtherHistory), Refuse(BackupRefusal::Elsewhere));
+        for (relation, is_foreign, placement, expected) in [
+            (Same, false, Placement::Elsewhere, [Continue, NewChain, Hold]),
+            (Same, true, Placement::Known, [Hold; 3]),
+            (Ancestor, true, Placement::Elsewhere, [Hold; 3]),
+            (Descendant, false, Placement::Known, [Hold; 3]),
+            (Diverged, true, Placement::Chosen, [Hold; 3]),
+            (Descendant, false, Placement::Elsewhere, [copy; 3]),
+            (Unknown, true, Placement::Known, [Continue, NewChain, other]),
+            (Unrelated, true, Placement::Known, [Hold, other, other]),
+            (Unrelated, true, Placement::Chosen, [Hold; 3]),
         ] {
-            assert_eq!(attempt(&cluster, &newest).decide(Continuity::Unknown), expected);
+            let decided = [Continuity::Continues, Continuity::Unknown, Continuity::Differs]
+                .map(|data| BackupAttempt { relation, is_foreign, placement, data }.decide());
+            assert_eq!(decided, expected, "{relation:?} {placement:?}");
         }
     }
 
     #[test]
-    fn a_cluster_at_other_addresses_waits_until_the_original_has_stopped_saving() {
-        for timeline in ["", "a"] {
-            let (moved, original) = (at("there", timeline), at("here", timeline));
-            let late = attempt(&moved, &original);
-            let early = BackupAttempt { is_contested: true, ..late };
-            assert_eq!(early.decide(Continuity::Continues), Refuse(Contested));
-            assert_eq!(late.decide(Continuity::Continues), Continue);
+    fn a_chain_needs_equal_hashes_or_the_same_run_and_ends_at_a_corruption() {
+        let backup = Provenance { run: "1".into(), member: 7, ..at("here", "a") };
+        let restarted = Provenance { run: "2".into(), ..backup.clone() };
+        let corruptions = vec![Corruption { member: 7, index: 10 }];
+        let repaired = Provenance { corruptions, ..backup.clone() };
+        let moved = at("there", "a");
+        let other = Provenance { timeline: Timeline::default(), ..repaired.clone() };
+        for (cluster, index, hashes, expected) in [
+            (&moved, 9, Continuity::Continues, Continuity::Continues),
+            (&moved, 9, Continuity::Unknown, Continuity::Differs),
+            (&other, 9, Continuity::Differs, Continuity::Differs),
+            (&backup, 9, Continuity::Unknown, Continuity::Continues),
+            (&restarted, 9, Continuity::Unknown, Continuity::Unknown),
+            (&restarted, 9, Continuity::Continues, Continuity::Continues),
+            (&repaired, 9, Continuity::Continues, Continuity::Unknown),
+            (&repaired, 10, Continuity::Continues, Continuity::Continues),
+        ] {
+            assert_eq!(cluster.continuity(&backup, index, hashes), expected);
         }
+        assert_eq!([9, 10].map(|index| repaired.distrusts(&backup, index)), [true, false]);
+        assert!(!repaired.distrusts(&Provenance { member: 8, ..backup }, 9));
     }
 
     #[test]
-    fn a_cluster_keeps_its_target_for_as_long_as_it_saves() {
-        let original = at("here", "a");
-        let copy = Provenance { displaced: vec![TimelineId(0xa)], ..at("here", "b,a@5+0") };
-        let contested = |cluster, newest| {
-            BackupAttempt { is_contested: true, ..attempt(cluster, newest) }
-                .decide(Continuity::Differs)
-        };
-        assert_eq!(contested(&copy, &original), Refuse(Contested));
-        assert_eq!(contested(&original, &copy), Refuse(Contested));
-        let later = attempt(&original, &copy).decide(Continuity::Differs);
-        assert_eq!(later, Takeover(vec![TimelineId(0xb)]));
+    fn recoveries_are_no_second_writer() {
+        let [original, copy] = [at("here", "a"), at("there", "a")];
+        let [restored, again] = [at("there", "b,a@5+0"), at("here", "c,a@4+0")];
+        for (tips, expected) in [
+            (&[&original, &original][..], false),
+            (&[&original, &restored, &again], false),
+            (&[&copy, &original], true),
+            (&[&original, &original, &original], true),
+            (&[&restored, &original], true),
+            (&[&restored, &again, &restored], true),
+        ] {
+            assert_eq!(has_second_writer(tips), expected, "{tips:?}");
+        }
     }
 }

@@ -8,7 +8,7 @@ use core::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The ancestors that a timeline remembers: the first one and the latest ones. They take 2 kB.
-pub(crate) const ANCESTORS_MAX: usize = 32;
+const ANCESTORS_MAX: usize = 32;
 
 /// The random ID of a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -210,6 +210,16 @@ impl TimeMap {
         Err(AmbiguousTime { cause: Ambiguity::ClockJump, nearest })
     }
 
+    /// The revision at a time that the user has named by the calendar.
+    ///
+    /// # Errors
+    ///
+    /// As both [`revision_at`](Self::revision_at) and
+    /// [`revision_by_current_clock`](Self::revision_by_current_clock).
+    pub fn revision_of_date(&self, second: i64) -> Result<i64, AmbiguousTime> {
+        self.revision_at(second).and(self.revision_by_current_clock(second))
+    }
+
     fn append(&mut self, mut sample: TimeSample) {
         if !SECONDS.contains(&sample.second) || sample.revision < 0 {
             return;

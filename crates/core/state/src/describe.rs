@@ -21,6 +21,7 @@ pub fn command(command: &Command) -> String {
         Operation::Alarm(request) | Operation::RememberOrigin(_, request) => {
             format!("alarm:{{memberID:{}}}", request.member_id)
         }
+        Operation::RecordBackup(_) => "record_backup:{}".into(),
         Operation::SetRegistry(next) => format!("set_registry:{{size:{}}}", next.len()),
         Operation::ChangeLimits(change) => format!("change_limits:{{size:{}}}", change.len()),
         Operation::ChangeUsers(change) => user_change(change),

@@ -23,6 +23,7 @@
 //!  10   the registry of the autopilot (`records/registry.rs`)
 //!  11   timelines (`records/timeline.rs`)
 //!  12   shared settings and CA rotation in the registry; deleting a user revokes its certificates
+//!  13   the identities of backups, and the corruptions that end a chain (`records/backups.rs`)
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -48,7 +49,7 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this program knows.
-    pub const NEWEST: Self = Self(12);
+    pub const NEWEST: Self = Self(13);
 
     /// The level from which data directories have a file that makes etcd refuse them. Programs
     /// that do not know this level would take such a directory for etcd's.
@@ -75,13 +76,17 @@ impl Level {
     /// The level from which the registry has shared settings and the state of the CAs.
     pub const SHARED_SETTINGS: Self = Self(12);
 
+    /// The level from which the cluster knows its own backups.
+    #[doc(hidden)]
+    pub const BACKUPS: Self = Self(13);
+
     /// The level of a state that is restored or converted from etcd. It is the lowest that has
     /// users.
     pub(crate) const LOADED: Self = Self(2);
 
     /// What the levels above this one add, in words for an operator.
     pub fn later_features(self) -> impl Iterator<Item = &'static str> {
-        const FEATURES: [(u16, &str); 11] = [
+        const FEATURES: [(u16, &str); 12] = [
             (2, "users and roles"),
             (3, "downgrades"),
             (4, "keys above 32,493 bytes"),
@@ -93,6 +98,7 @@ impl Level {
             (10, "the autopilot, and `member drain`"),
             (11, "timelines, which detect split brain"),
             (12, "`etcdctl config` and CA rotation"),
+            (13, "the detection of a second writer in the backup target"),
         ];
         FEATURES.into_iter().filter(move |(level, _)| *level > self.0).map(|(_, feature)| feature)
     }

@@ -73,7 +73,9 @@ pub use apply::tally::{CommandKind, Tally};
 pub use apply::txn::{is_read_only, is_serializable};
 pub use backend::Fault;
 pub use codec::entry::{decode, encode, needed_by};
-pub use codec::operation::{MembersDigest, Operation, V2Write, change_limits, set_registry};
+pub use codec::operation::{
+    MembersDigest, Operation, V2Write, change_limits, record_backup, set_registry,
+};
 pub use codec::routine::RoutineWrite;
 pub use codec::users::{UserChange, UserQuery};
 pub use compat::Outcome;

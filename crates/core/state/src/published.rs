@@ -13,6 +13,7 @@ use proto::OUT_OF_SERVICE;
 use proto::autopilotpb::Registry;
 use proto::inspectpb::UsageRequest;
 use recovery::Timeline;
+use recovery::ledger::BackupLedger;
 use units::{ConfState, NodeId, Position, planted};
 use v2store::Summary;
 
@@ -22,7 +23,7 @@ use crate::records::attached::Attached;
 use crate::records::limits::Limits;
 use crate::records::members::{Member, Members};
 use crate::records::out_of_service::OutOfService;
-use crate::records::quota;
+use crate::records::{backups, quota};
 
 /// The state after a group of entries. Any number of readers can use it on any thread. It does not
 /// change for as long as they hold it.
@@ -152,6 +153,23 @@ impl Published {
     #[must_use]
     pub fn floor(&self) -> Option<Position> {
         self.floor
+    }
+
+    /// Whether only entries have led from an earlier state to this one, and no snapshot or repair.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn follows(&self, earlier: &Self) -> bool {
+        Arc::ptr_eq(&self.attached, &earlier.attached)
+    }
+
+    /// What the cluster knows about its backups.
+    ///
+    /// # Errors
+    ///
+    /// A fault of the engine.
+    #[doc(hidden)]
+    pub fn backup_ledger(&self) -> Result<BackupLedger, Fault> {
+        backups::read(&**self.snapshot.view())
     }
 
     /// The replicated state of the autopilot. States share it until it changes.

@@ -2,6 +2,7 @@
 
 pub(crate) mod alarm;
 pub(crate) mod attached;
+pub(crate) mod backups;
 pub(crate) mod downgrade;
 pub(crate) mod limits;
 pub(crate) mod members;

@@ -17,6 +17,7 @@
 //!                    "quota/" · prefix → proto::limits::PrefixQuota, with its usage
 //!                    "user/" · name → proto::limits::UserLimit
 //!                    "registry"     → proto::autopilotpb::Registry
+//!                    "backups"      → recovery::ledger::BackupLedger
 //!                    "timeline"     → the text form of recovery::Timeline
 //!   members          id, 16 hexadecimal digits → JSON, as in etcd's file
 //!   members-removed  id, 16 hexadecimal digits → "removed", as in etcd's file
@@ -67,6 +68,7 @@ pub(crate) const LATER_TABLES: [Table; 4] = [AUTH, AUTH_ROLES, AUTH_USERS, v2sto
 
 pub(crate) const APPLIED: &[u8] = b"applied";
 pub(crate) const AUTH_REVISION: &[u8] = b"authRevision";
+pub(crate) const BACKUPS: &[u8] = b"backups";
 pub(crate) const CONF_STATE: &[u8] = b"conf-state";
 pub(crate) const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub(crate) const DOWNGRADE: &[u8] = b"downgrade";

@@ -2,6 +2,7 @@
 
 mod alarms;
 mod answers;
+mod backups;
 mod crash;
 mod database;
 mod imported;

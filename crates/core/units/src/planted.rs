@@ -139,6 +139,7 @@ bugs! {
     WallClockPrunes => "Retention relies on the wall clock alone.",
 
     CoexistenceForgotten => "A restore fences a cluster that has seen it with a quorum.",
+    IdentityIgnored => "A cluster takes every backup on its timeline for its own.",
     QuorumSurvivesForce => "Members with a quorum keep serving next to a forced successor.",
 }
 

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
+
 use super::quote::quote;
 
 /// Units with their length in nanoseconds. Unicode has two characters for the micro sign.
@@ -25,17 +28,22 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_nanos(parse_nanoseconds(text)?.max(0).unsigned_abs()))
 }
 
-/// Like [`parse_duration`], but the text may begin with whole days, as in `7d` or `1d12h`. Go has
-/// no such unit, so this is only for settings that etcd lacks.
+/// Like [`parse_duration`], but also with days, weeks and longer names, as in `1d12h`, `10min` or
+/// `2 weeks`. Go has none of these, so this is only for settings that etcd lacks.
 ///
 /// # Errors
 ///
 /// As [`parse_duration`].
 pub fn parse_period(text: &str) -> Result<Duration, String> {
-    let split =
-        text.split_once('d').and_then(|(days, rest)| Some((days.parse::<u16>().ok()?, rest)));
-    let Some((days, rest)) = split else { return parse_duration(text) };
-    parse_duration(&format!("{}h{rest}", u32::from(days) * 24))
+    parse_duration(text).or_else(|error| {
+        let span = SpanParser::new().parse_span(text).ok();
+        let signed = span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+        // Go's limit is 292 years.
+        let nanoseconds = signed.and_then(|it| i64::try_from(it.as_nanos()).ok());
+        // `10:30` is a time of day.
+        let nanoseconds = nanoseconds.filter(|it| *it >= 0 && !text.contains(':')).ok_or(error)?;
+        Ok(Duration::from_nanos(nanoseconds.unsigned_abs()))
+    })
 }
 
 /// Reads a duration in nanoseconds. As in Go, it may be negative.

@@ -4,13 +4,16 @@
 //! threads of their own, and no request and no stop waits for them.
 
 mod current;
+mod duty;
 mod mounts;
+mod problems;
 mod restore;
 mod schedule;
+mod scratch;
 mod target;
 mod target_state;
 
 pub use current::CurrentSchedule;
 pub(crate) use current::check_new_target;
 pub use restore::{check_flags, has_any, is_repeated, must_restore, restore, restore_point};
-pub use target::{open, open_to_restore};
+pub use target::{is_snapshot, open, open_to_restore};

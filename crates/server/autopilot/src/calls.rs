@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use prost::Message;
 use proto::{autopilotpb as pb, message};
 use services::{Autopilot, Caller, async_trait};
 use state::Level;
@@ -206,18 +207,16 @@ impl Autopilot for Pilot {
             true => json(&heritage(self)?),
             false => String::new(),
         };
-        let (state, own) = (self.handle.published(), self.handle.identity().node.0);
-        // A cloned member is still registered with the URLs of the original.
-        let others = state.members.current.values().filter(|member| member.id != own);
-        let mut peer_urls = self.config.advertise_peer_urls.to_strings();
-        peer_urls.extend(others.flat_map(|member| member.peer_urls.clone()));
-        peer_urls.sort();
+        let state = self.handle.published();
+        let ledger = state.backup_ledger().map_err(|fault| Status::data_loss(fault.to_string()))?;
         let timeline = state.saved_timeline().map(ToString::to_string);
         let registry = state.registry();
         Ok(message!(pb::BackupFactsResponse {
             timeline: timeline.unwrap_or_default(),
-            run: self.run.id.clone(),
-            peer_urls: peer_urls,
+            run: format!("{}-{}", self.run.id, self.handle.replacements()),
+            peer_urls: self.running_urls(),
+            ledger: ledger.encode_to_vec().into(),
+            problems: self.run.backup_problems.lock().clone(),
             // A drain alone leaves nothing that a backup would miss.
             registry_version: registry.for_snapshot().map_or(0, |kept| kept.version),
             history: registry.history.clone(),

@@ -13,7 +13,7 @@ use lifecycle::force::{ForceRecord, LastStart};
 use parking_lot::Mutex;
 use pki::{Authorities, CaState, CertificateProfile, Credential, Keyring, MachineDir, Variables};
 use prost::Message;
-use proto::autopilotpb::{Certificate, Machine, Registry};
+use proto::autopilotpb::{BackupProblem, Certificate, Machine, Registry};
 use recovery::retention::{VersionTimer, keeps_credential};
 use serde::{Deserialize, Serialize};
 use state::{Level, Members, Refusal};
@@ -61,6 +61,8 @@ pub(crate) struct MemberRun {
     pub(crate) peer_keys: Mutex<BTreeSet<String>>,
     /// The hash of the machine's credential.
     pub(crate) machine: Option<String>,
+    /// What the backup schedule needs an operator for.
+    pub(crate) backup_problems: Mutex<Vec<BackupProblem>>,
     registry_timer: Mutex<VersionTimer>,
 }
 
@@ -125,11 +127,19 @@ impl Pilot {
     /// The pilot of this member.
     #[must_use]
     pub fn new(handle: &Handle, config: &Config) -> Self {
-        let (timelines, peer_keys, registry_timer, listeners) = Default::default();
+        let (timelines, peer_keys, registry_timer, listeners, backup_problems) = Default::default();
         let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
         let machine = directory.and_then(|it| Some(pki::hash(it.credential().ok()?.secret)));
         let (id, began) = (pki::new_secret(), Instant::now());
-        let run = Arc::new(MemberRun { id, began, timelines, peer_keys, machine, registry_timer });
+        let run = Arc::new(MemberRun {
+            id,
+            began,
+            timelines,
+            peer_keys,
+            machine,
+            backup_problems,
+            registry_timer,
+        });
         Self { handle: handle.clone(), config: Arc::new(config.clone()), run, listeners }
     }
 
@@ -165,6 +175,17 @@ impl Pilot {
         let members = self.cluster().1;
         let urls = members.current.values().flat_map(|member| member.peer_urls.clone());
         BTreeSet::from_iter(urls.chain(self.machine_urls())).into_iter().collect()
+    }
+
+    /// The sorted peer URLs at which the cluster runs. A cloned member is still registered with the
+    /// URLs of the original, so its own come from its flags.
+    pub(crate) fn running_urls(&self) -> Vec<String> {
+        let (members, own) = (self.cluster().1, self.handle.identity().node.0);
+        let others = members.current.values().filter(|member| member.id != own);
+        let mut urls = self.config.advertise_peer_urls.to_strings();
+        urls.extend(others.flat_map(|member| member.peer_urls.clone()));
+        urls.sort();
+        urls
     }
 
     /// The peer URLs of the machines that are not revoked.

@@ -5,7 +5,7 @@ mod history;
 mod journal_health;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use journal::FaultKind;
@@ -64,6 +64,10 @@ pub(crate) struct Latest {
     published: watch::Sender<Arc<Published>>,
     /// Whether that state is out of service. Each call reads this.
     is_out_of_service: AtomicBool,
+    /// How often a snapshot or a repair has replaced the state.
+    pub(crate) replacements: AtomicU64,
+    /// Whether the member can save backups at present; `None` if only its flags tell.
+    pub(crate) saves_backups: Mutex<Option<bool>>,
     history: Mutex<History>,
     pub(crate) events: Events,
     /// Changes with the members, the registry, the timeline and `auth enable` or `disable`.
@@ -95,6 +99,8 @@ impl Latest {
             leading,
             published,
             is_out_of_service,
+            replacements: AtomicU64::new(0),
+            saves_backups: Mutex::default(),
             history: Mutex::new(history),
             events: Events::default(),
             cluster_changed: watch::Sender::default(),
@@ -139,6 +145,9 @@ impl Latest {
     pub(crate) fn publish(&self, published: Arc<Published>) {
         self.is_out_of_service.store(published.out_of_service().is_some(), Ordering::Release);
         let former = self.published.send_replace(Arc::clone(&published));
+        if !published.follows(&former) {
+            self.replacements.fetch_add(1, Ordering::Release);
+        }
         if former.v2_summary() != published.v2_summary() {
             self.v2_changed.notify_one();
         }

@@ -75,7 +75,13 @@ pub(crate) async fn run(
     let end = loop {
         let effect = machine.next(event);
         match effect {
-            Effect::Serve => return Ok((start.running.expect("the member runs"), machine)),
+            Effect::Serve => {
+                let running = start.running.expect("the member runs");
+                if start.is_repaired {
+                    Box::pin(running.handle.record_repair()).await;
+                }
+                return Ok((running, machine));
+            }
             Effect::End { refusal, next } => {
                 let refusal = refusal.expect("`conclude` takes the end after a failure");
                 break End { error: refusals::error(refusal, plan), next };

@@ -12,6 +12,7 @@
 //! | A force ends the old cluster, and a restore never a working one. | `monitors`, `starts` |
 //! | A repeated force flag acts if, and only if, no other voter responds. | `monitors` |
 //! | Each backup restores a state that existed, and is kept for long enough. | `target` |
+//! | Production is never refused, and no writer deletes another's backups. | `target` |
 
 mod events;
 mod monitors;
@@ -26,6 +27,7 @@ use lifecycle::fencing::{TimelineRecord, accepts_removal};
 use lifecycle::force::ForceRecord;
 use lifecycle::timeline_monitor::TimelineMonitor;
 use raftlog::Identity;
+use recovery::ledger::BackupLedger;
 use recovery::retention::{BackupClock, VersionTimer};
 use recovery::succession::Provenance;
 use recovery::{ForkCause, Timeline, TimelineGate, TimelineId};
@@ -50,8 +52,11 @@ struct DisasterRun<'a> {
     tally: &'a mut Tally,
     hosts: Vec<Host>,
     backups: Vec<Backup>,
-    /// Retention keeps all backups before this number.
-    last_hold: Option<u64>,
+    /// Retention keeps all backups before these numbers.
+    holds: BTreeSet<u64>,
+    /// The machines on which `etcdd init --restore` has chosen the target, each with the backup
+    /// that was the newest.
+    reservations: BTreeSet<(usize, u64)>,
     /// The true time, in steps.
     now: u64,
     /// With the autopilot, the force flag acts once.
@@ -80,6 +85,9 @@ struct DiskImage {
     history: u64,
     timeline: Timeline,
     log: Vec<u64>,
+    ledger: BackupLedger,
+    /// Whether this member's data differs from its log, unnoticed.
+    is_corrupt: bool,
     /// Whether the history has had a leader.
     was_led: bool,
     voters: BTreeSet<usize>,
@@ -116,6 +124,12 @@ struct MemberProcess {
 struct Backup {
     /// What a restore of the chain up to here gives.
     state: Vec<u64>,
+    /// Whether that restore gives wrong data.
+    is_corrupt: bool,
+    /// Whether it has an identity of its own.
+    is_scheduled: bool,
+    /// Whether an operator has given it to the writers that follow.
+    is_released: bool,
     provenance: Provenance,
     number: u64,
     is_full: bool,
@@ -135,9 +149,18 @@ pub(crate) fn run(
     let disaster_permille = *random.pick(&[30, 100, 250]);
     let hosts = (0..MACHINES).map(|_| Host::default()).collect();
     let has_autopilot = random.permille(300);
-    let (backups, last_hold, now, survivors) = Default::default();
-    let mut run =
-        DisasterRun { random, tally, hosts, backups, last_hold, now, has_autopilot, survivors };
+    let (backups, holds, reservations, now, survivors) = Default::default();
+    let mut run = DisasterRun {
+        random,
+        tally,
+        hosts,
+        backups,
+        holds,
+        reservations,
+        now,
+        has_autopilot,
+        survivors,
+    };
     run.install(
         0..PRODUCTION,
         DiskImage { voters: (0..PRODUCTION).collect(), ..DiskImage::default() },
@@ -176,7 +199,7 @@ impl DisasterRun<'_> {
     fn serve(&mut self, at: usize) -> Result<(), Violation> {
         if let Some(group) = self.quorum_of(at) {
             self.replicate(&group)?;
-            self.save_backup(at)?;
+            self.save_backup(at, &group)?;
         }
         self.hear_of_removal(at)?;
         self.monitor(at)?;
@@ -286,7 +309,8 @@ impl DiskImage {
 
     /// This disk with the replicated state of another one.
     fn with_data_of(self, other: &Self) -> Self {
-        let Self { history, timeline, log, was_led, voters, removed, forks, .. } = other.clone();
-        Self { history, timeline, log, was_led, voters, removed, forks, ..self }
+        let Self { history, timeline, log, ledger, was_led, voters, removed, forks, .. } =
+            other.clone();
+        Self { history, timeline, log, ledger, was_led, voters, removed, forks, ..self }
     }
 }

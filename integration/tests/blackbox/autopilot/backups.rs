@@ -112,8 +112,6 @@ fn a_bare_mount_point_is_no_empty_target() {
     member.kill();
     fs::rename(&target, away).and_then(|()| fs::create_dir(&target)).expect("it is writable");
     member.start();
-    member.wait_for_log(&["failed to save a backup", "lacks the backups"]);
-    etcdctl.run(&["backup", "save", &target]);
     put_and_wait_for_backup(&etcdctl, "second", &target);
 }
 
@@ -170,7 +168,7 @@ fn encrypted_backups_expire_across_compactions_without_the_private_key() {
         etcdctl.run(&["backup", "verify", &target, "--identity-file", &right]).contains("2 keys")
     );
 
-    // Only the ID of the history shows this restore.
+    // Only the timeline shows this restore.
     let member = &mut cluster.members[0];
     member.kill();
     member.wipe();
@@ -178,5 +176,5 @@ fn encrypted_backups_expire_across_compactions_without_the_private_key() {
     succeed(&mut member.restore_command(&etcdutl, file.as_ref(), &member.listing()));
     member.start();
     compact(20);
-    etcdctl.wait_for_refusal(&save, "does not continue them");
+    assert!(etcdctl.run(&save).contains("Deleted backups: 0"));
 }

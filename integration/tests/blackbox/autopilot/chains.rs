@@ -92,10 +92,11 @@ fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
         (cluster.own_etcdctl().patient(), cluster.path().join("backups").display().to_string());
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
     roll_back(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
-    assert!(etcdctl.attempt(&save).is_err());
-    write_and_compact(&etcdctl);
     let output = etcdctl.run(&save);
-    assert!(output.contains("full (") && output.contains("Deleted backups: 0"), "{output}");
+    assert!(output.contains("contradicts") && output.contains("Deleted backups: 0"), "{output}");
+    write_and_compact(&etcdctl);
+    assert!(etcdctl.run(&[&save[..], &["--full"]].concat()).contains("Deleted backups: 1"));
+    assert!(etcdctl.run(&["backup", "list", &target]).starts_with("backup 1:"));
 }
 
 #[test]
@@ -109,11 +110,12 @@ fn pruning_does_not_make_a_revision_or_a_time_select_the_abandoned_history() {
     roll_back(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
     force(&mut cluster.members[0]);
     (0..2).for_each(|_| drop(etcdctl.run(&["put", "filler", "current"])));
+    crate::inspect::recorded_time(&etcdctl);
     let time = format!("--time={}", etcdctl.json(&save[..3])["time"].as_str().unwrap());
     assert!(etcdctl.run(&save).contains("Deleted backups: 1"));
-    let restore = |point| etcdctl.attempt(&["backup", "restore", &target, &file, point]);
-    assert!(restore(&time).unwrap_err().contains("have expired"));
-    assert!(restore("--rev=3").unwrap().contains("from backup 3"));
+    for (point, file) in [(&*time, format!("{file}-time")), ("--rev=3", format!("{file}-rev"))] {
+        assert!(etcdctl.run(&["backup", "restore", &target, &file, point]).contains("backup 3"));
+    }
 }
 
 #[test]

@@ -171,6 +171,9 @@ fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
     member.kill();
     member.wipe();
     member.fail_to_start(&["was restored before"]);
+    member.remove_flags("--autopilot-restore-number");
+    member.add_flag("--autopilot-restore-time=0s".into());
+    member.fail_to_start(&["was restored before"]);
 }
 
 #[test]
@@ -253,7 +256,7 @@ fn a_force_flag_that_stays_in_a_join_command_acts_once() {
 }
 
 #[test]
-fn an_early_point_is_restored_neither_next_to_its_cluster_nor_twice() {
+fn an_early_point_is_restored_again_unless_its_cluster_or_data_exists() {
     let backups = TempDir::new().unwrap();
     let (target, [key, _]) =
         (&backups.path().display().to_string(), identity_files(backups.path()));
@@ -271,6 +274,30 @@ fn an_early_point_is_restored_neither_next_to_its_cluster_nor_twice() {
     a.init(&restore[1..]);
     a.wait_for("saved a backup");
     a.process = None;
+    a.spawn(&restore).wait_for("has the data of a member");
+    a.process = None;
     fs::remove_dir_all(a.file("data")).unwrap();
     a.spawn(&restore).wait_for("was restored before");
+    a.wait_for(READY_LINE);
+    a.wait_for("saved a backup");
+    assert_eq!(a.etcdctl().run(&["get", "later"]).trim(), "");
+}
+
+#[test]
+fn a_salvaged_snapshot_is_restored_and_its_backups_continue() {
+    let (mut machine, backups) = (Machine::new("a"), TempDir::new().unwrap());
+    let target = &backups.path().display().to_string();
+    machine.init(&["--", "--backup-target", target, "--backup-interval=1s"]);
+    let revision = put_and_wait_for_backup(&machine.etcdctl(), "kept", target);
+    machine.stop();
+    let file = machine.folder.path().join("salvaged.db").display().to_string();
+    let mut salvage = Command::new(Server::under_test().beside("etcdutl"));
+    salvage.args(["snapshot", "salvage", &file, "--data-dir"]).arg(machine.file("data"));
+    integration::succeed(&mut salvage);
+    fs::remove_dir_all(machine.file("data")).unwrap();
+    machine.init(&["--restore", &file]);
+    assert_eq!(machine.etcdctl().run(&["get", "kept"]).trim(), "kept\nprecious");
+    assert!(
+        put_and_wait_for_backup(&machine.etcdctl(), "later", target) > revision + 1_000_000_000
+    );
 }

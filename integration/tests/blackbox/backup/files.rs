@@ -118,9 +118,7 @@ fn a_slow_backup_has_the_time_of_its_content_and_its_duration_counts_for_retenti
     put_megabytes(&site.cluster.members[0], 0..8);
     site.ctl.endpoints = vec![stall_responses(&site.cluster.endpoints()[0], 4 << 20, &release)];
     let mut saving = Process::spawn(&mut site.command("save"), None);
-    harness::until("the download has begun", || {
-        fs::metadata(site.path("backups/backup-next.part")).is_ok_and(|it| it.len() > 1 << 20)
-    });
+    wait_for_download(&site);
     let during = succeed(Command::new("date").args(["--utc", "+%FT%T.%NZ"]));
     release.call_once(|| ());
     assert!(saving.wait(PATIENCE).expect("it exits").success(), "{}", saving.tail(5));
@@ -130,6 +128,13 @@ fn a_slow_backup_has_the_time_of_its_content_and_its_duration_counts_for_retenti
     let clock = &objects(&manifest)[0]["extension"]["clock"];
     assert_ne!(clock["elapsed_ms"].as_u64().expect("it is a number"), 0);
     assert_eq!(clock["chain_began_ms"], clock["elapsed_ms"], "the new chain has no age yet");
+}
+
+fn wait_for_download(site: &Site) {
+    harness::until("the download has begun", || {
+        let files = fs::read_dir(site.path("backups")).into_iter().flatten().flatten();
+        files.filter_map(|file| file.metadata().ok()).any(|about| about.len() > 1 << 20)
+    });
 }
 
 /// Returns a URL that leads to `url`. Its responses stall after so many bytes, until `release`.

@@ -40,31 +40,57 @@ fn an_emptied_and_compacted_member_does_not_displace_its_backup() {
 }
 
 #[test]
-fn backups_that_cannot_be_compared_are_not_pruned() {
-    // etcd has no timeline.
+fn an_etcd_that_has_lost_data_does_not_displace_its_backups_after_a_compaction() {
     let mut site = Site::of_etcd(Tools::installed().etcd_3_7());
-    site.run("put good 1");
+    site.run("put good 1; put good 2");
     site.save("first");
     site.lose_data();
-    site.run("put bad 1; del bad");
+    site.refuses("save --keep=1", "pass --new-cluster");
     site.fill("bad", 10);
     site.compact();
     let output = site.command("save --keep=1").output().expect("etcdctl runs");
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
-    assert!(said.contains("no key of backup 1 is unchanged") && said.contains("--new-cluster"));
+    assert!(output.status.success() && said.contains("--new-cluster"), "{said}");
     assert_eq!(site.numbers(), [1, 2]);
     site.backup("save --full --keep=1");
     assert_eq!(site.numbers(), [1, 3]);
     site.backup("prune --keep=1 --new-cluster");
     assert_eq!((site.numbers(), site.names("backups").len()), (vec![3.into()], 2));
+}
 
-    // A damaged backup cannot be compared either, and does not prevent a new one.
-    fs::write(site.path(&format!("backups/{}", site.names("backups")[0])), "").expect("written");
-    site.run("put a 1");
-    site.compact();
-    site.backup("save --keep=1");
-    assert_eq!(site.numbers(), [3, 4]);
+#[test]
+fn encrypted_backups_of_etcd_are_pruned_across_compactions() {
+    let site = Site::of_etcd(Tools::installed().etcd_3_7());
+    for _ in 0..4 {
+        site.run("put a 1; put a 2");
+        site.compact();
+        site.backup(&format!("save --keep=2 --encrypt-to={}", crate::autopilot::RECIPIENT));
+    }
+    assert_eq!((site.numbers(), site.names("backups").len()), (vec![3.into(), 4.into()], 4));
+    site.backup(&format!("save --encrypt-to={}", crate::autopilot::RECIPIENT));
+    assert_eq!(site.backup("list")[2]["kind"], "changes", "an idle member needs no full backup");
+}
+
+#[test]
+fn a_time_restores_the_state_between_two_backups() {
+    let site = Site::start();
+    crate::inspect::recorded_time(&site.ctl);
+    site.save("first");
+    site.run("put k 1");
+    let time = crate::inspect::recorded_time(&site.ctl);
+    site.run("del k");
+    site.save("changes");
+    let get = |source: &str, flags: &[&str]| {
+        succeed(
+            site.program(site.ctl.path.clone())
+                .env_remove("ETCDCTL_ENDPOINTS")
+                .args(["get", "k", "--snapshot", source])
+                .args(flags),
+        )
+    };
+    site.backup(&format!("restore out --time={time}"));
+    assert_eq!([get("out", &[]), get("backups", &["--time", &time])], ["k\n1\n"; 2]);
+    site.refuses("restore other --time=10min", "has no backup from");
 }
 
 #[test]
@@ -89,7 +115,7 @@ fn a_compaction_at_the_revision_of_a_backup_is_no_new_history() {
         site.run("put a 1; put a 2; compaction --physical 7; del a");
         site.save("compacted");
         site.run("compaction --physical 8; put c 1");
-        site.save("changes");
+        assert_ne!(site.backup("save")[0]["kind"], "new_history");
         site.verify("");
     }
 }

@@ -196,11 +196,14 @@ fn the_machine_that_has_reserved_a_restore_continues_the_backups() {
     crate::timelines::wait_for_timeline(&mut site.cluster);
     let _server = serve(&mut site);
     let saved = site.save("first");
-    site.roll_back("--number=1");
-    site.refuses("save", "--new-cluster");
+    site.backup("restore restored");
+    let mut moved = Site::start();
+    (moved.target, moved.variables) = (format!("s3://{LOCATION}"), site.variables.clone());
+    moved.restart_from(&site.path("restored"));
+    moved.refuses("save", "--new-cluster");
     let name = format!("{LOCATION}/restore-1-{:.12}", saved["sha256"].as_str().unwrap());
-    fs::write(site.path(&name), &site.cluster.members[0].peer_url).unwrap();
-    site.save("new_history");
+    fs::write(site.path(&name), &moved.cluster.members[0].peer_url).unwrap();
+    moved.save("new_history");
 }
 
 #[test]

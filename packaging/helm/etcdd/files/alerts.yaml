@@ -29,6 +29,14 @@ groups:
           summary: A backup file was missing or damaged, so the cluster starts a new chain.
           description: "`etcdctl autopilot events` names the backup. Check the target's storage."
 
+      - alert: etcddBackupBlocked
+        expr: max by (namespace, job, reason) (etcdd_backup_blocked) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The backup target has a second writer, refuses this cluster, or is not pruned.
+          description: "`etcdctl doctor` shows the cause, and the command that ends it."
+
       - alert: etcddSplitBrain
         expr: max by (namespace, job) (etcdd_timeline_conflicts) > 0
         labels: { severity: critical }

@@ -52,6 +52,15 @@ async fn a_member_that_comes_back_is_connected_to_again() {
 }
 
 #[tokio::test]
+async fn a_call_without_a_timeout_can_limit_its_retries() {
+    let ([mut member], client) = cluster();
+    member.vanish();
+    let client = client.with_timeout(None).retrying_for(Duration::from_millis(50));
+    let error = soon(client.get(Get::new("a"))).await.unwrap_err();
+    assert!(matches!(error, Error::Deadline { .. }), "{error:?}");
+}
+
+#[tokio::test]
 async fn a_write_that_may_have_been_done_is_not_repeated() {
     let answers = [
         Answer::Vanish,

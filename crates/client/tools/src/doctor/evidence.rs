@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::autopilotpb::TimelineStatus;
+use proto::autopilotpb::{BackupProblem, TimelineStatus};
 use recovery::Timeline;
 
 use super::member_states::{Member, MemberId, Survey};
@@ -33,6 +33,8 @@ pub(super) struct Evidence {
     pub(super) live_bytes: Option<u64>,
     /// The cluster's timeline. It is only read to be compared with that of a backup.
     pub(super) timeline: Result<Timeline, String>,
+    /// What the members' backup schedules need an operator for.
+    pub(super) backup_problems: Vec<(MemberId, Result<Vec<BackupProblem>, String>)>,
     /// The timelines that each member with a conflict knows, beginning with its own.
     pub(super) timelines: BTreeMap<MemberId, Result<Vec<TimelineStatus>, String>>,
     /// The requests a second of each client, the busiest first. An empty name stands for the rest.

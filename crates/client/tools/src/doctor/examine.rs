@@ -94,6 +94,7 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         (flags, certificates, observed),
     ) = Box::pin(join4(later, clients, calls, pages)).await;
     let evidence = Evidence {
+        backup_problems: super::schedule::problems(&now).await,
         timeline: timeline(&now, &voter, options).await,
         timelines: Some(timelines::reported(&now).await)
             .filter(|it| !it.is_empty())

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use go::{parse_period, parse_size};
+use proto::autopilotpb::BackupProblem;
 use recovery::Timeline;
 
 /// How a cluster is examined.
@@ -37,12 +38,17 @@ pub struct Backups {
     pub(super) newest: Result<SystemTime, String>,
     pub(super) cluster_id: Option<String>,
     pub(super) timeline: Timeline,
+    /// The flags with which `etcdctl backup save` reaches the target, and encrypts like before.
+    pub save_flags: Vec<String>,
+    /// What blocks the target's retention.
+    pub problem: Option<BackupProblem>,
 }
 
 impl Backups {
     /// A target with the time of its newest backup, or with the reason why it has none.
     pub fn new(target: String, newest: Result<SystemTime, String>) -> Self {
-        Self { target, newest, cluster_id: None, timeline: Timeline::default() }
+        let (timeline, save_flags) = Default::default();
+        Self { target, newest, cluster_id: None, timeline, save_flags, problem: None }
     }
 
     /// Names the timeline of the newest backup.

@@ -162,6 +162,12 @@ checks! {
     SplitBrain "split-brain",
     /// A file of the newest backup chain was missing or damaged.
     BackupBroken "backup-broken",
+    /// The backup target has another cluster's backups, and refuses this one.
+    BackupRefused "backup-refused",
+    /// Two clusters save to one backup target.
+    BackupSecondWriter "backup-second-writer",
+    /// Expired backups are not deleted.
+    BackupRetention "backup-retention",
     /// A member runs with `--force-new-cluster`.
     ForceFlagSet "force-flag-set",
 }

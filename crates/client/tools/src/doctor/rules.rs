@@ -1,6 +1,7 @@
 //! Turns evidence into findings. These functions send no request, and read no clock.
 
 mod agreement;
+mod backups;
 mod journal;
 mod members;
 mod refusals;

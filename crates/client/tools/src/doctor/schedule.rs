@@ -1,6 +1,10 @@
 //! The backups that members save by themselves, as their metrics show them.
 
-use super::member_states::Survey;
+use futures_util::future::join_all;
+use proto::autopilotpb::BackupProblem;
+
+use super::access::in_words;
+use super::member_states::{Member, MemberId, Survey};
 use super::metrics::Metrics;
 
 /// The time that one backup may take if no attempt has failed. It covers a full one of gigabytes.
@@ -38,4 +42,26 @@ impl BackupSchedule {
         let is_overdue = late_s > if failures > 0 { 0.0 } else { SAVING_S };
         Some(Self { age_s, interval_s, failures, is_overdue })
     }
+}
+
+/// The reasons in the metric `etcdd_backup_blocked`, the most urgent first.
+pub(super) const REASONS: [&str; 4] = ["refused", "second_writer", "hold", "prune_failed"];
+
+/// Asks the members whose metrics show a problem. Metrics need no login, so they have no details.
+pub(super) async fn problems(
+    survey: &Survey,
+) -> Vec<(MemberId, Result<Vec<BackupProblem>, String>)> {
+    let asking = Vec::from_iter(survey.members.iter().map(problems_of));
+    join_all(asking).await.into_iter().flatten().collect()
+}
+
+/// Whether a member's metrics show a problem with this reason.
+pub(super) fn is_blocked(page: &Metrics, reason: &str) -> bool {
+    page.labeled("etcdd_backup_blocked", "reason", reason) > Some(0.0)
+}
+
+async fn problems_of(member: &Member) -> Option<(MemberId, Result<Vec<BackupProblem>, String>)> {
+    member.metrics.as_ref().filter(|page| REASONS.iter().any(|it| is_blocked(page, it)))?;
+    let facts = member.contact.as_ref()?.client.backup_facts(Default::default()).await;
+    Some((member.id, facts.map(|facts| facts.problems).map_err(|error| in_words(&error))))
 }

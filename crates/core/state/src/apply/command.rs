@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 
 use backend::Fault;
 use mvcc::Store;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionResponse, PutRequest};
 use proto::limits::LimitChange;
 use proto::membershippb::Attributes;
@@ -25,7 +26,7 @@ use crate::records::alarm::{self, Alarms};
 use crate::records::limits::{ChangeError, KeyChange};
 use crate::records::members::apply_attributes;
 use crate::records::quota::{self, Quota, cost, txn_cost};
-use crate::records::{downgrade, registry, timeline};
+use crate::records::{backups, downgrade, registry, timeline};
 use crate::refusal::{Refusal, header};
 use crate::tables::{CLUSTER, CLUSTER_VERSION, FLOOR, OPEN, TIMELINE, V2_INDEX, encode_position};
 use crate::verdict::Verdict;
@@ -117,7 +118,10 @@ impl Work<'_> {
                 self.group.note_range();
                 self.answering.range(&self.group.reader(), request)?.map(Verdict::Range)
             }
-            Operation::Alarm(request) => self.alarm(request),
+            Operation::Alarm(request) => {
+                self.record_corruption(request)?;
+                self.alarm(request)
+            }
             Operation::ChangeUsers(change) => self.manage(command, change),
             Operation::LogIn(request) => self.log_in(request).map(Verdict::Authenticate),
             Operation::Checkpoint(request) => {
@@ -156,7 +160,12 @@ impl Work<'_> {
             Operation::SetRegistry(next) if self.level >= Level::REGISTRY => {
                 self.set_registry(next)
             }
+            Operation::RecordBackup(identity) if self.level >= Level::BACKUPS => {
+                backups::change(self.group.tables_mut(), |it| it.add_identity(identity))?;
+                Ok(Verdict::Done)
+            }
             Operation::ChangeLimits(_)
+            | Operation::RecordBackup(_)
             | Operation::SetRegistry(_)
             | Operation::V2(_)
             | Operation::Unknown => Err(Refusal::Unsupported),
@@ -180,6 +189,23 @@ impl Work<'_> {
         let revision = revision(&self.group);
         let tables = self.group.tables_mut();
         alarm::apply(request, &mut self.alarms, tables, revision).map(Verdict::Alarm)
+    }
+
+    /// Records a new CORRUPT alarm, and each request that clears one. A repair ends with such a
+    /// request, even if no alarm is active.
+    fn record_corruption(&mut self, request: &AlarmRequest) -> Result<(), Fault> {
+        let (member, index) = (request.member_id, self.position.index.0);
+        let is_news = match request.action() {
+            AlarmAction::Activate => {
+                self.alarms.of(AlarmType::Corrupt).iter().all(|it| it.member_id != member)
+            }
+            AlarmAction::Deactivate => true,
+            AlarmAction::Get => false,
+        };
+        if !is_news || request.alarm() != AlarmType::Corrupt || self.level < Level::BACKUPS {
+            return Ok(());
+        }
+        backups::change(self.group.tables_mut(), |ledger| ledger.add_corruption(member, index))
     }
 
     /// Applies a command that sets the cluster's version and level, which are in `text`.

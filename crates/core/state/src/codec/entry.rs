@@ -61,6 +61,7 @@ pub(crate) fn known_from(operation: Operation<'_>) -> Level {
         Operation::V2(write) if !write.is_imported() => Level::V2,
         Operation::ChangeLimits(_) => Level::LIMITS,
         Operation::SetRegistry(_) => Level::REGISTRY,
+        Operation::RecordBackup(_) => Level::BACKUPS,
         _ => Level::FIRST,
     }
 }

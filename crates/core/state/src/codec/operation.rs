@@ -10,6 +10,7 @@
 //!                              serializable   whether it comes from the log of etcd
 //!   a change of limits       the key of a range with the sort target 'L'
 //!   the next registry        the key of a range with the sort target 'R'
+//!   a backup's identity      the key of a range with the sort target 'B', u64 BE
 //!   finish, reopen, origin   a request that lists alarms, with 'F', 'O' or 'V' in the field ID
 //!                              member_id      digest of the members u32 · major u16 · minor u16
 //! ```
@@ -38,6 +39,9 @@ const LIMITS_TARGET: i32 = b'L' as i32;
 
 /// The sort target of a range that carries the registry.
 const REGISTRY_TARGET: i32 = b'R' as i32;
+
+/// The sort target of a range that carries the identity of a backup.
+const BACKUP_TARGET: i32 = b'B' as i32;
 
 const FINISH_ID: u64 = b'F' as u64;
 const REOPEN_ID: u64 = b'O' as u64;
@@ -69,6 +73,9 @@ pub enum Operation<'a> {
     Range(&'a RangeRequest),
     /// Reads users or roles.
     ReadUsers(UserQuery<'a>),
+    /// Records the identity of a backup.
+    #[doc(hidden)]
+    RecordBackup(u64),
     /// The version of etcd for which a closed cluster was open. Below the level that stores it, the
     /// command lists alarms.
     RememberOrigin(Version, &'a AlarmRequest),
@@ -151,6 +158,9 @@ impl<'a> Operation<'a> {
             return Some(Self::V2(V2Write(range)));
         }
         match range.sort_target {
+            BACKUP_TARGET => {
+                Some(Self::RecordBackup(u64::from_be_bytes(range.key[..].try_into().ok()?)))
+            }
             LIMITS_TARGET => Some(Self::ChangeLimits(&range.key)),
             REGISTRY_TARGET => Some(Self::SetRegistry(&range.key)),
             _ => None,
@@ -235,6 +245,16 @@ pub fn set_registry(mut changed: Registry) -> Command {
         range: Some(RangeRequest { key, sort_target, ..RangeRequest::default() }),
         ..Command::default()
     }
+}
+
+/// The command that records the identity of a backup. Only members propose it, so it needs no
+/// permission.
+#[doc(hidden)]
+#[must_use]
+pub fn record_backup(identity: u64) -> Command {
+    let key = identity.to_be_bytes().to_vec().into();
+    let range = RangeRequest { key, sort_target: BACKUP_TARGET, ..RangeRequest::default() };
+    Command { range: Some(range), ..Command::default() }
 }
 
 /// The command that changes the [`Limits`](crate::Limits). It needs the role `root`.

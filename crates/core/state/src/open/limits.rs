@@ -77,7 +77,7 @@ impl Published {
                 expiry_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
             }
             Operation::ChangeLimits(_) => Some(Forbidden::Limits),
-            Operation::SetRegistry(_) => Some(Forbidden::Registry),
+            Operation::RecordBackup(_) | Operation::SetRegistry(_) => Some(Forbidden::Registry),
             Operation::SetDowngrade(_) | Operation::TestDowngrade(_) => Some(Forbidden::Downgrade),
             Operation::SetVersion(set) => {
                 // The version follows the members that run etcd, from the founding on.

@@ -27,7 +27,7 @@ use crate::records::members::{Members, learner_limit};
 use crate::records::registry;
 use crate::refusal::Refusal;
 use crate::tables::{
-    AUTH, AUTH_REVISION, CLUSTER, OPEN, ORIGIN, REGISTRY, damaged, is_first_auth_revision,
+    AUTH, AUTH_REVISION, BACKUPS, CLUSTER, OPEN, ORIGIN, REGISTRY, damaged, is_first_auth_revision,
     read_position,
 };
 use crate::verdict::Verdict;
@@ -147,6 +147,7 @@ impl Work<'_> {
             ClusterTransition::Reopen(version) => {
                 self.remove_checkpoints(command)?;
                 self.open_v2()?;
+                self.group.tables_mut().delete(CLUSTER, BACKUPS);
                 self.group.tables_mut().delete(CLUSTER, ORIGIN);
                 self.group.tables_mut().delete(CLUSTER, REGISTRY);
                 self.registry = Arc::default();

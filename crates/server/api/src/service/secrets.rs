@@ -49,6 +49,11 @@ impl SecretFilter {
         if request.wants_authorities {
             self.shared.require_verified_root(caller).await?;
         }
-        self.autopilot.backup_facts(caller, request).await
+        let mut facts = self.autopilot.backup_facts(caller, request).await?;
+        // They name the target.
+        if !facts.problems.is_empty() && self.shared.require_verified_root(caller).await.is_err() {
+            facts.problems.clear();
+        }
+        Ok(facts)
     }
 }

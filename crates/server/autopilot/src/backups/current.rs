@@ -3,16 +3,22 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use backup::{Manifest, ProblemReason};
 use config::BackupConfig;
 use metrics::Page;
 use parking_lot::Mutex;
+use recovery::TimelineRelation;
+use recovery::succession::{BackupAttempt, Continuity, Succession};
 use services::Services;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::schedule::{Schedule, is_own, remove_scratch};
-use super::target::{apart, newest, open};
+use super::duty::{has_cluster_id, provenance};
+use super::problems;
+use super::schedule::Schedule;
+use super::scratch::remove_scratch;
+use super::target::{apart, open, overview};
 use crate::pilot::Pilot;
 
 /// The schedule of a member, if it has a target at present. Clones share it.
@@ -26,7 +32,7 @@ impl CurrentSchedule {
     /// A schedule that does not run yet.
     #[must_use]
     pub fn new(pilot: &Pilot) -> Self {
-        let schedule = wanted(pilot).as_ref().map(Schedule::new);
+        let schedule = wanted(pilot).map(|config| Schedule::new(pilot, config));
         Self { schedule: Arc::new(Mutex::new(schedule)), cleanup: Arc::default() }
     }
 
@@ -48,11 +54,13 @@ impl CurrentSchedule {
         let mut changes = pilot.handle.watch_cluster();
         loop {
             let config = wanted(&pilot);
-            let schedule = config.as_ref().map(Schedule::new);
+            let schedule = config.clone().map(|config| Schedule::new(&pilot, config));
+            problems::set(&pilot, &ProblemReason::ALL, None);
+            pilot.handle.set_saves_backups(schedule.is_some());
             self.schedule.lock().clone_from(&schedule);
             let running = async {
                 match schedule {
-                    Some(schedule) => schedule.run(pilot.clone(), services.clone()).await,
+                    Some(schedule) => schedule.run(services.clone()).await,
                     None => pending().await,
                 }
             };
@@ -73,10 +81,17 @@ impl CurrentSchedule {
 pub(crate) async fn check_new_target(pilot: &Pilot, config: BackupConfig) -> Result<(), String> {
     let (patience, pilot) = (pilot.config.request_timeout(), pilot.clone());
     let check = apart(async move || {
-        let why = match newest(&config).await? {
-            Some(backup) if !is_own(&pilot, &backup) => {
-                "has the backups of another cluster or timeline"
-            }
+        let (overview, own) = (overview(&config).await?, provenance(&pilot));
+        let placement = overview.placement(&open(&config)?, &own).await?;
+        let is_refused = |backup: &Manifest| {
+            let relation = own.timeline.compare(backup.timeline());
+            let is_other = relation == TimelineRelation::Unknown && !has_cluster_id(&pilot, backup);
+            let data = if is_other { Continuity::Differs } else { Continuity::Unknown };
+            let attempt = BackupAttempt { relation, is_foreign: false, placement, data };
+            matches!(attempt.decide(), Succession::Refuse(_))
+        };
+        let why = match overview.newest() {
+            Some(backup) if is_refused(backup) => "has the backups of another cluster or timeline",
             Some(backup) if !backup.recipients().is_empty() && config.recipients.is_empty() => {
                 "has encrypted backups, so it needs backup-encrypt-to"
             }

@@ -3,11 +3,19 @@
 use std::path::{self, Path, PathBuf};
 use std::{env, fs};
 
+use config::BackupConfig;
+use pki::MachineDir;
+
+use super::problems::command;
+use crate::pilot::Pilot;
+
+const MOUNTED: &str = "/proc/self/mounts";
+
 /// Fails if `/etc/fstab` has a disk for this directory that is not mounted. As with `mount`, the
 /// variable `LIBMOUNT_FSTAB` names another table.
 pub(super) fn check(directory: &Path) -> Result<(), String> {
     let table = env::var("LIBMOUNT_FSTAB").unwrap_or_else(|_| "/etc/fstab".into());
-    let (Some(wanted), Some(mounted)) = (points(&table), points("/proc/self/mounts")) else {
+    let (Some(wanted), Some(mounted)) = (points(&table), points(MOUNTED)) else {
         return Ok(());
     };
     let names = [path::absolute(directory), directory.canonicalize()];
@@ -21,6 +29,38 @@ pub(super) fn check(directory: &Path) -> Result<(), String> {
         Some(point) => Err(format!("{} is in {table}, but is not mounted", point.display())),
         None => Ok(()),
     }
+}
+
+/// Notes the mount point of a directory that has backups, because a systemd unit or a container can
+/// mount a disk that `/etc/fstab` does not list.
+pub(super) fn remember(pilot: &Pilot, target: &str) -> Result<(), pki::Error> {
+    let Ok(directory) = Path::new(target).canonicalize() else { return Ok(()) };
+    let above = points(MOUNTED).into_iter().flatten().filter(|it| directory.starts_with(it));
+    let point = above.max().filter(|point| point.parent().is_some());
+    let note = point.map(|point| format!("{target}\n{}", point.display()));
+    notes(pilot).set(MachineDir::USED_TARGET, note.as_deref())
+}
+
+/// Fails if an empty target had its backups on a disk that is not mounted.
+pub(super) fn check_remembered(pilot: &Pilot, config: &BackupConfig) -> Result<(), String> {
+    let note = pki::read(&notes(pilot).file(MachineDir::USED_TARGET)).unwrap_or_default();
+    let Some(point) = note.strip_prefix(&format!("{}\n", config.target)) else { return Ok(()) };
+    if points(MOUNTED).is_none_or(|mounted| mounted.contains(&point.into())) {
+        return Ok(());
+    }
+    let mut save = vec!["backup".to_owned(), "save".to_owned(), config.target.clone()];
+    save.extend(config.recipients.iter().map(|key| format!("--encrypt-to={key}")));
+    Err(format!(
+        "{} lacks the backups of this cluster, because {point} is not mounted; to use the \
+         directory without that disk, run `{}`",
+        config.target,
+        command(&save)
+    ))
+}
+
+/// Where the member notes its target. The directory of a machine outlives the data.
+fn notes(pilot: &Pilot) -> MachineDir {
+    pilot.machine_dir().unwrap_or_else(|_| MachineDir(pilot.config.data_dir.join("member")))
 }
 
 /// The second column of a table of file systems.

@@ -5,11 +5,13 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use backup::{Manifest, RestoreOptions, RestorePoint, Restored};
+use backup::{Manifest, PastTime, RestoreOptions, RestorePoint, Restored, Selection};
 use config::{AutopilotConfig, BackupConfig, Config, RestoreConfig};
 use datadir::etcd::Restore;
 use datadir::{ChosenStores, Parts, StateCopy};
-use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
+use recovery::ForkCause;
 use state::Member;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -39,7 +41,10 @@ pub fn check_flags(config: &AutopilotConfig) -> Result<(), String> {
     for backups in config.backups.iter().flat_map(|it| [it.clone(), source(it, &config.restore)]) {
         open(&backups)?;
     }
-    restore_point(&config.restore).map(drop)
+    // A leftover time of day must not keep a member from starting before that time.
+    let now = Timestamp::now().to_zoned(TimeZone::UTC);
+    let parse = |text: &str| PastTime::parse(text, &now).map(|_| now.timestamp());
+    point_with(&config.restore, parse).map(drop)
 }
 
 /// The state that the flags select.
@@ -48,6 +53,13 @@ pub fn check_flags(config: &AutopilotConfig) -> Result<(), String> {
 ///
 /// When they are malformed, or contradict each other.
 pub fn restore_point(config: &RestoreConfig) -> Result<RestorePoint, String> {
+    point_with(config, |text| PastTime::parse_past(text, &Zoned::now()))
+}
+
+fn point_with(
+    config: &RestoreConfig,
+    parse: impl Fn(&str) -> Result<Timestamp, &'static str>,
+) -> Result<RestorePoint, String> {
     let flag = flag_prefix(config);
     if config.number.into_iter().chain(config.revision).any(|value| value <= 0) {
         return Err(format!("{flag}number and {flag}rev must be positive"));
@@ -55,11 +67,11 @@ pub fn restore_point(config: &RestoreConfig) -> Result<RestorePoint, String> {
     match (config.number.map(i64::unsigned_abs), config.revision, &config.time) {
         (number, None, None) => Ok(number.map_or(RestorePoint::Newest, RestorePoint::Number)),
         (number, Some(revision), None) => Ok(RestorePoint::Revision(revision, number)),
-        (None, None, Some(time)) => time
-            .parse()
-            .map(RestorePoint::Time)
-            .map_err(|_| format!("{flag}time {time:?} is not a time like 2026-01-31T15:04:05Z")),
-        _ => Err(format!("{flag}time cannot be combined with {flag}number or {flag}rev")),
+        (number, None, Some(text)) => {
+            let time = parse(text).map_err(|why| format!("{flag}time {text:?} {why}"))?;
+            Ok(RestorePoint::Time(time, number))
+        }
+        _ => Err(format!("{flag}time cannot be combined with {flag}rev")),
     }
 }
 
@@ -155,7 +167,7 @@ pub async fn restore(
     }
 }
 
-/// Writes the file `snapshot`. Also returns the revision of the newest backup.
+/// Writes the file `snapshot`. Also returns the highest revision of the source and the target.
 async fn merge(
     target: &BackupConfig,
     config: &RestoreConfig,
@@ -165,13 +177,18 @@ async fn merge(
     let (source, point) = (source(target, config), restore_point(config)?);
     let store = open_to_restore(&source)?.with_scratch(scratch.to_owned());
     let last = newest(&source).await?;
-    if target.saves
-        && let Some(own) = newest(target).await?
-    {
+    // A target that is only read must not prevent a restore from another source.
+    let own = newest(target).await.or_else(|why| if target.saves { Err(why) } else { Ok(None) })?;
+    if let Some(own) = own.as_ref().filter(|_| target.saves) {
         let selected = backup::select(&store, point).await;
         let selected = selected.map_err(|why| format!("{why}; check --autopilot-restore-*"))?;
+        // A relative time selects another point each time, so any earlier restore may have used it.
+        let may_be_left_over = config.time.as_deref().is_some_and(PastTime::is_relative)
+            && own.timeline().ancestors.iter().any(|fork| fork.cause != ForkCause::Forced);
         // Flags that are left over from one disaster must not discard later writes in the next one.
-        if last.as_ref().map(|it| it.time) != Some(own.time) || is_repeated(&selected, point, &own)
+        if last.as_ref().map(|it| it.time) != Some(own.time)
+            || is_repeated(&selected, own)
+            || may_be_left_over
         {
             return Err(format!(
                 "--backup-target has backups up to number {}, which may be of a cluster that was \
@@ -196,6 +213,12 @@ async fn merge(
         options.hash_check = Some((&has_hash, &flag));
     }
     let restored = backup::restore(&store, &scratch.join("snapshot"), options).await?;
+    for warning in &restored.warnings {
+        match config.is_interactive {
+            true => eprintln!("Warning: {warning}"),
+            false => warn!("reason" = warning, "the restored state may not be the wanted one"),
+        }
+    }
     match restored.unknown_leases {
         0 => {}
         count if config.is_interactive => {
@@ -203,14 +226,13 @@ async fn merge(
         }
         count => warn!("leases" = count, "ttl" = LEASE_TTL_S, "restored leases with a default TTL"),
     }
-    Ok((restored, last.map_or(0, |backup| backup.revision)))
+    Ok((restored, last.iter().chain(&own).map(|backup| backup.revision).fold(0, i64::max)))
 }
 
 /// Whether the newest backup's cluster may have been restored from this point.
 #[must_use]
-pub fn is_repeated(selected: &Manifest, point: RestorePoint, newest: &Manifest) -> bool {
-    let revision =
-        if let RestorePoint::Revision(revision, _) = point { revision } else { selected.revision };
+pub fn is_repeated(selection: &Selection, newest: &Manifest) -> bool {
+    let (selected, revision) = (&selection.backup, selection.revision);
     let mut forks = newest.timeline().ancestors.iter();
     match selected.timeline().id {
         Some(id) => forks.any(|fork| fork.parent == id && fork.revision == revision),
@@ -220,6 +242,7 @@ pub fn is_repeated(selected: &Manifest, point: RestorePoint, newest: &Manifest) 
 
 fn source(target: &BackupConfig, config: &RestoreConfig) -> BackupConfig {
     let mut source = target.clone();
+    source.saves &= config.source.is_none();
     source.target = config.source.clone().unwrap_or(source.target);
     source
 }

@@ -1,8 +1,9 @@
 //! The target of backups, and the threads that use it.
 
+use std::path::Path;
 use std::thread;
 
-use backup::{BucketOptions, Identities, Manifest, Recipients, Store};
+use backup::{BucketOptions, Identities, Manifest, Overview, Recipients, Store};
 use config::BackupConfig;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -17,6 +18,9 @@ use super::mounts;
 pub fn open(config: &BackupConfig) -> Result<Store, String> {
     let store = match config.target.split_once("://") {
         Some((scheme, location)) => Store::in_bucket(scheme, location, &BucketOptions::from_env())?,
+        None if !config.saves && is_snapshot(&config.target) => {
+            Store::snapshot(config.target.clone().into())
+        }
         None => Store::directory(config.target.clone().into()),
     };
     Ok(store.with_recipients(Recipients::parse(&config.recipients)?))
@@ -32,14 +36,28 @@ pub fn open_to_restore(config: &BackupConfig) -> Result<Store, String> {
     Ok(open(config)?.with_identities(identities.unwrap_or_default()))
 }
 
+/// Whether the source of a restore is a snapshot file instead of a target.
+#[must_use]
+pub fn is_snapshot(source: &str) -> bool {
+    Path::new(source).is_file()
+}
+
 /// The newest readable backup. Fails for a directory that is missing, or whose disk is.
 pub(super) async fn newest(config: &BackupConfig) -> Result<Option<Manifest>, String> {
-    // This comes first, because an access can cause the mount.
-    let newest = backup::newest_readable(&open(config)?).await;
+    if_mounted(config, backup::newest_readable(&open(config)?).await)
+}
+
+/// The writers of the target. Fails as [`newest`] does.
+pub(super) async fn overview(config: &BackupConfig) -> Result<Overview, String> {
+    if_mounted(config, backup::overview(&open(config)?).await)
+}
+
+/// The access comes first, because it can cause the mount.
+fn if_mounted<T>(config: &BackupConfig, access: Result<T, backup::Error>) -> Result<T, String> {
     if is_directory(config) {
         mounts::check(config.target.as_ref())?;
     }
-    Ok(newest?)
+    Ok(access?)
 }
 
 pub(super) fn is_directory(config: &BackupConfig) -> bool {
@@ -69,7 +87,7 @@ pub(super) async fn apart<T: Send + 'static>(
 }
 
 /// Replaces a directory with an empty one. A member that was killed leaves files in it.
-pub(super) fn clear(directory: &std::path::Path) -> Result<(), String> {
+pub(super) fn clear(directory: &Path) -> Result<(), String> {
     if directory.exists() {
         let removed = std::fs::remove_dir_all(directory);
         removed.map_err(|error| format!("cannot remove {}: {error}", directory.display()))?;

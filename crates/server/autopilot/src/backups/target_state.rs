@@ -20,8 +20,8 @@ pub(super) struct TargetState {
     /// The backup that was the newest when the scrub found damage in its chain.
     pub(super) damaged: Option<u64>,
     pub(super) broken_at: Option<Duration>,
-    /// The newest backup that the member saw first.
-    pub(super) first_seen: Option<u64>,
+    /// Whether this member's last attempt to save has failed.
+    pub(super) has_failed: bool,
     paused_until: Duration,
     prune_at: Duration,
     prune_pause: Duration,

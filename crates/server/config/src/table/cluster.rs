@@ -172,7 +172,7 @@ pub(super) const AUTOPILOT: &[Flag] = &[
         "autopilot-restore-time",
         SettingType::Text,
         "",
-        "point-in-time restore: use the last backup up to this RFC 3339 time",
+        "point-in-time restore: the state at this time, such as 2026-01-31T15:04:05Z",
     ),
     flag("autopilot-restore-rev", SettingType::Int, "0", "restore exactly this revision"),
     flag("autopilot-restore-number", SettingType::Int, "0", "restore the backup with this number"),

@@ -124,7 +124,10 @@ pub(super) fn for_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, E
     // A request of the v2 API has nothing to remove, because the conversion needs an empty store.
     if matches!(
         Operation::of(&command),
-        Operation::SetAttributes(_) | Operation::SetRegistry(_) | Operation::V2(_)
+        Operation::RecordBackup(_)
+            | Operation::SetAttributes(_)
+            | Operation::SetRegistry(_)
+            | Operation::V2(_)
     ) || is_about_the_program(&command)
     {
         return Ok(Entry { data: Bytes::new(), ..entry });

@@ -1,12 +1,15 @@
 //! What the autopilot needs from a running member. This is not a part of the released API.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
 use lifecycle::fencing::DataExtent;
 use proto::autopilotpb::Registry;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use raftlog::ReadError;
-use state::{Level, Member, Members, Refusal};
+use state::{Command, Level, Member, Members, Refusal};
 use tokio::sync::watch;
 use tracing::warn;
 use units::{Index, NodeId};
@@ -78,6 +81,31 @@ impl Handle {
             Ok(())
         });
         changed.await?
+    }
+
+    /// Tells peers whether this member can save backups, so that another one steps in if not.
+    pub fn set_saves_backups(&self, is_able: bool) {
+        *self.0.latest.saves_backups.lock() = Some(is_able);
+    }
+
+    /// Records that this member was repaired at its start, as a running member does at the end of
+    /// its repair. The next backup then starts a chain.
+    pub async fn record_repair(&self) {
+        if self.peek(|state| state.level < Level::BACKUPS) {
+            return;
+        }
+        let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
+        let request = AlarmRequest { action, member_id: self.identity().node.0, alarm };
+        let recorded = self.execute(Command { alarm: Some(request), ..Command::default() }).await;
+        if let Err(error) = recorded {
+            warn!("error" = %error, "failed to mark the backups from before this member's repair");
+        }
+    }
+
+    /// How often a snapshot or a repair has replaced this member's data since its start.
+    #[must_use]
+    pub fn replacements(&self) -> u64 {
+        self.0.latest.replacements.load(Ordering::Acquire)
     }
 
     /// Stops the member after a short while, because a peer has proven its removal.

@@ -67,7 +67,14 @@ impl Answers {
                 image_format: self.images.format().unwrap_or_default().to_owned(),
                 checks_compactions: self.config.checks.compactions.is_some(),
             })),
-            _ => return self.ask_upkeep(|id| Event::Asked { id, question }).await.ok()?,
+            _ => match self.ask_upkeep(|id| Event::Asked { id, question }).await.ok()?? {
+                Answer::Candidacy(mut candidacy) => {
+                    let saves = *self.latest.saves_backups.lock();
+                    candidacy.saves_backups = saves.unwrap_or(candidacy.saves_backups);
+                    Ok(Answer::Candidacy(candidacy))
+                }
+                answer => Ok(answer),
+            },
         };
         Some(answer.unwrap_or_else(Answer::from))
     }

@@ -9,7 +9,7 @@ impl DisasterRun<'_> {
     /// Causes a random event, and returns its name.
     pub(super) fn disturb(&mut self, at: usize) -> &'static str {
         let (host, random) = (&mut self.hosts[at], &mut self.random);
-        match random.below(14) {
+        match random.below(17) {
             0 | 1 => {
                 host.is_partitioned = random.permille(400);
                 if host.is_partitioned { "partitioned" } else { "connected" }
@@ -61,6 +61,16 @@ impl DisasterRun<'_> {
                 self.disk_mut(at).force.last_start = LastStart::WithFlag { token, peer_urls };
                 "restarted alone, with a leftover force flag"
             }
+            14 if host.disk.is_some() => {
+                self.disk_mut(at).is_corrupt = true;
+                "corrupted"
+            }
+            15 => self.repair(at),
+            16 if random.permille(300) => {
+                self.holds.clear();
+                self.backups.iter_mut().for_each(|backup| backup.is_released = true);
+                "holds released"
+            }
             _ => {
                 host.process = None;
                 "crashed"
@@ -76,9 +86,32 @@ impl DisasterRun<'_> {
         }
     }
 
+    /// Replaces the data of a corrupt member while it runs.
+    fn repair(&mut self, at: usize) -> &'static str {
+        let Some(group) = self.quorum_of(at).filter(|it| it.len() > 1 && self.disk(at).is_corrupt)
+        else {
+            return "nothing to repair";
+        };
+        let (entry, leader) = (self.random.next(), self.disk_mut(group[0]));
+        leader.log.push(entry);
+        leader.ledger.add_corruption(at as u64 + 1, leader.log.len() as u64);
+        (self.disk_mut(at).is_corrupt, self.process_mut(at).run) = (false, entry);
+        self.tally.note("disaster: repaired");
+        "repaired"
+    }
+
     fn clone_disk(&mut self, at: usize) -> &'static str {
         let original = self.random.below(PRODUCTION);
         let Some(disk) = self.hosts[original].disk.clone() else { return "nothing to clone" };
+        // One machine stands for a copy of all members.
+        if disk.was_led && self.random.permille(500) {
+            self.install(
+                [at],
+                DiskImage { voters: [at].into(), force: Default::default(), ..disk },
+            );
+            self.tally.note("disaster: cloned on its timeline");
+            return "cloned, without the force flag";
+        }
         let cloned_from = Some(original);
         self.install([at], DiskImage { force: Default::default(), cloned_from, ..disk });
         (self.hosts[at].has_force_flag, self.hosts[at].is_force_wanted) = (true, true);
@@ -97,6 +130,10 @@ impl DisasterRun<'_> {
             if is_alone { (at..at + 1, at..=at) } else { (0..PRODUCTION, 0..=at) };
         disk.voters = voters.collect();
         self.install(restored, disk);
+        // A drill can name production's target by mistake.
+        if is_alone && self.random.permille(200) {
+            self.reservations.extend(self.backups.last().map(|newest| (at, newest.number)));
+        }
         self.tally.note("disaster: restored");
         if is_alone { "restored alone" } else { "restored with the machines before it" }
     }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use recovery::TimelineRelation;
 use recovery::retention::{ChainAge, expired_backups};
-use recovery::succession::{BackupAttempt, Continuity, Provenance, Succession};
+use recovery::succession::{BackupAttempt, Continuity, Placement, Provenance, Succession};
 
 use super::{Backup, DisasterRun, PRODUCTION};
 use crate::violation::{Violation, ensure};
@@ -12,79 +11,152 @@ use crate::violation::{Violation, ensure};
 /// The retention period, in steps. Several of them fit into a run.
 const KEEP_FOR: u64 = 40;
 
-/// The steps without a backup after which a cluster counts as gone.
-const SILENCE: u64 = 8;
-
 impl DisasterRun<'_> {
-    /// Lets a member with a quorum look at the target, and sometimes add a backup.
-    pub(super) fn save_backup(&mut self, at: usize) -> Result<(), Violation> {
-        let (disk, newest) =
-            (self.disk(at).clone(), self.backups.last().cloned().unwrap_or_default());
-        let wall_time = self.now.cast_signed() + self.hosts[at].clock_error;
-        let process = self.hosts[at].process.as_mut().expect("the member runs");
-        let waited = process.backup_timer.observe(newest.number, Duration::from_secs(self.now));
-        let provenance = Provenance {
-            timeline: disk.timeline,
-            run: process.run.to_string(),
-            peer_urls: disk.voters.iter().map(usize::to_string).collect(),
-            ..newest.provenance.clone()
-        };
+    /// Lets a member look at the target, and sometimes add a backup. `group` is its quorum.
+    pub(super) fn save_backup(&mut self, at: usize, group: &[usize]) -> Result<(), Violation> {
+        let newest = self.backups.last().cloned().unwrap_or_default();
+        let mut next = self.draft(at, &newest);
         // An empty target belongs to the first cluster that uses it.
         if self.random.permille(700) || self.backups.is_empty() && at >= PRODUCTION {
             return Ok(());
         }
-        let mut next = Backup {
-            state: disk.log,
-            provenance,
-            number: newest.number + 1,
-            is_full: true,
-            clock: newest.clock.after(waited),
-            wall_time,
-            true_time: self.now,
-            history: disk.history,
-            forks: disk.forks,
-        };
-        match self.succession(&next, &newest) {
+        let succession = self.succession(at, &next, &newest);
+        match succession {
             Succession::Continue => next.is_full = self.random.permille(300),
             Succession::NewChain => {}
-            Succession::Unproven => self.last_hold = Some(next.number),
-            Succession::Takeover(displaced) => {
+            Succession::Hold => {
                 self.tally.note("disaster: target taken over");
-                (self.last_hold, next.provenance.displaced) = (Some(next.number), displaced);
+                self.holds.insert(next.number);
             }
-            Succession::Refuse(_) => return Ok(()),
+            Succession::Refuse(_) => return self.check_refusal(at, &next, &newest),
         }
-        ensure!(
-            next.is_full || next.state.starts_with(&newest.state),
-            "the backup of machine {at} restores a state that never existed"
-        );
-        ensure!(at < PRODUCTION, "the copy on machine {at} saves into production's target");
+        self.check_acceptance(at, &next, &newest)?;
         if next.is_full {
             next.clock = next.clock.in_new_chain();
+        }
+        next.provenance.identity = if next.is_scheduled {
+            Some(self.commit_identity(group))
+        } else {
+            newest.provenance.identity.filter(|_| succession != Succession::Hold)
+        };
+        // The member can die between the commit and the manifest.
+        if self.random.permille(50) {
+            return Ok(());
         }
         self.backups.push(next.clone());
         self.prune(&next)
     }
 
-    fn succession(&mut self, next: &Backup, newest: &Backup) -> Succession {
+    fn draft(&mut self, at: usize, newest: &Backup) -> Backup {
+        let (disk, now) = (self.disk(at).clone(), self.now);
+        let process = self.process_mut(at);
+        let waited = process.backup_timer.observe(newest.number, Duration::from_secs(now));
+        let provenance = Provenance {
+            timeline: disk.timeline,
+            run: process.run.to_string(),
+            peer_urls: disk.voters.iter().map(usize::to_string).collect(),
+            member: at as u64 + 1,
+            identity: None,
+            corruptions: disk.ledger.corruptions,
+        };
+        Backup {
+            state: disk.log,
+            is_corrupt: disk.is_corrupt,
+            is_scheduled: self.random.permille(850),
+            is_released: false,
+            provenance,
+            number: newest.number + 1,
+            is_full: true,
+            clock: newest.clock.after(waited),
+            wall_time: now.cast_signed() + self.hosts[at].clock_error,
+            true_time: now,
+            history: disk.history,
+            forks: disk.forks,
+        }
+    }
+
+    fn commit_identity(&mut self, group: &[usize]) -> u64 {
+        let identity = self.random.next();
+        for &member in group {
+            let disk = self.disk_mut(member);
+            disk.ledger.add_identity(identity);
+            disk.log.push(identity);
+        }
+        identity
+    }
+
+    fn succession(&mut self, at: usize, next: &Backup, newest: &Backup) -> Succession {
         if self.backups.is_empty() {
             return Succession::NewChain;
         }
         let is_compacted = next.state.len() > newest.state.len() && self.random.permille(500);
-        let data = match next.state.starts_with(&newest.state) {
+        let is_equal =
+            next.state.starts_with(&newest.state) && next.is_corrupt == newest.is_corrupt;
+        let hashes = match is_equal {
             _ if is_compacted => Continuity::Unknown,
             true => Continuity::Continues,
             false => Continuity::Differs,
         };
-        let attempt = BackupAttempt {
-            cluster: &next.provenance,
-            newest: &newest.provenance,
-            legacy: TimelineRelation::Unknown,
-            is_scheduled: true,
-            is_reserved: false,
-            is_contested: next.wall_time.abs_diff(newest.wall_time) < SILENCE,
+        let (cluster, saved) = (&next.provenance, &newest.provenance);
+        let is_reserved = self.reservations.iter().any(|(machine, _)| self.runs_on(at, *machine));
+        let placement = if self.reservations.contains(&(at, newest.number)) {
+            Placement::Chosen
+        } else if is_reserved || self.tips().any(|tip| cluster.shares_address(&tip.provenance)) {
+            Placement::Known
+        } else {
+            Placement::Elsewhere
         };
-        attempt.decide(data)
+        let attempt = BackupAttempt {
+            relation: cluster.timeline.compare(&saved.timeline),
+            is_foreign: self.disk(at).ledger.is_foreign(saved.identity),
+            placement,
+            data: cluster.continuity(saved, newest.state.len() as u64, hashes),
+        };
+        attempt.decide()
+    }
+
+    /// Whether the cluster of a member has this machine.
+    fn runs_on(&self, at: usize, machine: usize) -> bool {
+        self.disk(at).voters.contains(&machine)
+    }
+
+    /// The last backup before each hold, and the newest one.
+    fn tips(&self) -> impl Iterator<Item = &Backup> {
+        let ends = self.holds.iter().chain([&u64::MAX]);
+        ends.filter_map(|end| self.backups.iter().rfind(|backup| backup.number < *end))
+    }
+
+    /// Production is refused only if it has nothing in common with the newest backup, or if it was
+    /// restored or forced on a machine that has never saved. It never is once it has saved.
+    fn check_refusal(&self, at: usize, next: &Backup, newest: &Backup) -> Result<(), Violation> {
+        let root = |backup: &Backup| backup.forks.first().map_or(backup.history, |fork| fork.0);
+        let has_saved = |backup: &Backup| {
+            !backup.is_released && backup.provenance.peer_urls.contains(&at.to_string())
+        };
+        let is_ancestor = newest.forks.iter().any(|(history, _)| *history == next.history);
+        ensure!(
+            root(next) != root(newest)
+                || next.history != newest.history
+                    && !is_ancestor
+                    && !self.backups.iter().any(|it| it.history == next.history && has_saved(it)),
+            "the cluster on machine {at} gets no backup"
+        );
+        Ok(())
+    }
+
+    fn check_acceptance(&self, at: usize, next: &Backup, newest: &Backup) -> Result<(), Violation> {
+        ensure!(
+            next.is_full
+                || next.state.starts_with(&newest.state) && (next.is_corrupt || !newest.is_corrupt),
+            "the backup of machine {at} does not restore its state"
+        );
+        let is_stranger = at >= PRODUCTION
+            && newest.history != next.history
+            && newest.forks.iter().all(|(history, _)| *history != next.history)
+            && self.reservations.iter().all(|(machine, _)| *machine != at)
+            && self.backups.iter().all(|it| !it.provenance.shares_address(&next.provenance));
+        ensure!(!is_stranger, "the fork on machine {at} saves into production's target");
+        Ok(())
     }
 
     fn prune(&mut self, newest: &Backup) -> Result<(), Violation> {
@@ -98,10 +170,13 @@ impl DisasterRun<'_> {
             return Ok(());
         };
         let (expired, age) =
-            (expired_backups(kept.number, self.last_hold), self.now - kept.true_time);
+            (expired_backups(kept.number, self.holds.last().copied()), self.now - kept.true_time);
         for deleted in self.backups.extract_if(.., |it| expired.contains(&it.number)) {
             ensure!(age >= KEEP_FOR, "retention leaves only {age} of {KEEP_FOR} steps restorable");
-            ensure!(deleted.history == newest.history, "retention deletes another history");
+            // A manual backup belongs to its timeline.
+            let is_own = deleted.history == newest.history
+                && (!deleted.is_scheduled || newest.state.starts_with(&deleted.state));
+            ensure!(is_own || deleted.is_released, "retention deletes another writer's backup");
             self.tally.note("disaster: backup expired");
         }
         Ok(())

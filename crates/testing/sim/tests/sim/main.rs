@@ -21,15 +21,17 @@ const OF_JOURNALS: [&str; 7] = [
 ];
 
 /// Situations that the runs with the autopilot must contain.
-const OF_AUTOPILOTS: [&str; 18] = [
+const OF_AUTOPILOTS: [&str; 20] = [
     "autopilot: dead voter",
     "autopilot: leadership moved",
     "autopilot: surplus voter",
     "disaster: backup expired",
     "disaster: cloned",
+    "disaster: cloned on its timeline",
     "disaster: fenced",
     "disaster: forced",
     "disaster: forced again",
+    "disaster: repaired",
     "disaster: restore survived",
     "disaster: restored",
     "disaster: rolled back",

@@ -196,7 +196,8 @@ fn open_backup(
             format!("{error}; `etcdctl backup list` shows the saved revisions"),
         )
     })?;
-    let revision = if revision == 0 { chosen.revision } else { revision };
+    chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    let (point, revision, chosen) = (chosen.point(), chosen.revision, chosen.backup);
 
     let key = if readable_key.is_empty() { Bytes::from_static(&[0]) } else { readable_key.clone() };
     let header = call.answer(cluster.get(Get::new(key).count_only()))?.header.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Certificates, authentication, backups and migrations.
+//! Certificates, authentication and migrations.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -7,17 +7,12 @@ use std::time::Duration;
 use go::{parse_bool, parse_duration};
 use hyper::Uri;
 
-use super::words::{counted, restart, shell_word, span};
-use crate::doctor::access::unix_ms;
+use super::words::{restart, shell_word, span};
 use crate::doctor::evidence::{Certificates, Evidence};
 use crate::doctor::member_states::{Member, Survey};
-use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
+use crate::doctor::options::{DoctorOptions, Thresholds};
 use crate::doctor::report::{Check, Finding, Report, Severity};
-use crate::doctor::schedule::BackupSchedule;
 use crate::inspect::escape;
-
-/// After so many seconds, each member that shares the target has seen its first backup.
-const LOOKED_AFTER_S: f64 = 15.0;
 
 pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut Report) {
     let now = &evidence.now;
@@ -37,14 +32,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
         Err(why) => report.skip("authentication", why),
     }
     report.findings.extend(peers_without_tls(now));
-    if let Some(schedule) = BackupSchedule::of(now) {
-        scheduled_backup(schedule, report);
-        report.findings.extend(unread_backups(now, schedule));
-        report.findings.extend(broken_backups(now));
-    }
-    if let Some(backups) = &options.backups {
-        backup(evidence, backups, &options.thresholds, report);
-    }
+    super::backups::check(evidence, options, report);
     match &evidence.open_for {
         Ok(None) => {}
         Ok(Some(version)) => {
@@ -224,94 +212,4 @@ fn is_loopback(url: &str) -> bool {
     let Ok(uri) = url.parse::<Uri>() else { return false };
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
-fn scheduled_backup(schedule: BackupSchedule, report: &mut Report) {
-    let state = match schedule.age_s {
-        Some(age_s) => format!("the newest scheduled backup is {} old", span(age_s)),
-        None => "no member has seen a scheduled backup yet".to_owned(),
-    };
-    let state = format!("{state}; the interval is {}", span(schedule.interval_s));
-    let finding = match schedule.age_s {
-        _ if !schedule.is_overdue => return report.facts.push(state),
-        Some(_) => Finding::new(Check::BackupOld, Severity::Warning, "the scheduled backup is old"),
-        None => {
-            Finding::new(Check::BackupMissing, Severity::Critical, "there is no scheduled backup")
-        }
-    };
-    let failures = format!("the members report {}", counted(schedule.failures, "failed attempt"));
-    let advice = "check that each voter has --backup-target, and can write there; the events have \
-                  the errors, and say if a restored or forced cluster needs --new-cluster";
-    report
-        .findings
-        .push(finding.because([state, failures]).mend(advice, "etcdctl autopilot events"));
-}
-
-/// Backups would end when such a member leads.
-fn unread_backups(now: &Survey, schedule: BackupSchedule) -> Option<Finding> {
-    let limit_s = schedule.age_s.filter(|_| !schedule.is_overdue)? + 2.0 * schedule.interval_s;
-    let failing = now.measured().filter(|(_, page)| {
-        let age_s = page.value("etcdd_backup_age_seconds");
-        // A member without a backup shows its uptime, and looks for one every few seconds.
-        let has_looked = age_s.is_some_and(|uptime_s| uptime_s > LOOKED_AFTER_S)
-            && schedule.age_s > Some(LOOKED_AFTER_S)
-            || page.value("etcdd_backup_failures_total") > Some(0.0);
-        age_s > Some(limit_s) || page.value("etcdd_backup_exists") == Some(0.0) && has_looked
-    });
-    let members = Vec::from_iter(failing.map(|(member, _)| member));
-    members.first()?;
-    let evidence = members.iter().map(|it| format!("{} fails to read the newest one", it.label()));
-    let advice = "all members must share one target: mount it there, and give the members' user \
-        one ID on all machines";
-    let finding = Finding::new(Check::BackupMissing, Severity::Warning, "members lack the backups");
-    Some(finding.because(evidence).of(members).mend(advice, "etcdctl autopilot events"))
-}
-
-fn broken_backups(now: &Survey) -> Option<Finding> {
-    let (member, _) =
-        now.measured().find(|(_, page)| page.value("etcdd_backup_chain_broken") > Some(0.0))?;
-    let line = format!("{} has found a missing or damaged file within a day", member.label());
-    let advice = "a full backup replaces the chain, but its times may not be restorable; check \
-        the target's storage";
-    let finding = Finding::new(Check::BackupBroken, Severity::Warning, "a backup chain was broken");
-    Some(finding.because([line]).mend(advice, "etcdctl autopilot events"))
-}
-
-fn backup(evidence: &Evidence, backups: &Backups, thresholds: &Thresholds, report: &mut Report) {
-    let (now, target) = (&evidence.now, escape(backups.target.as_bytes()));
-    if let Err(why) = &evidence.timeline {
-        report.skip("the timeline of the backups", why);
-    }
-    let is_foreign = backups.cluster_id.as_ref().is_some_and(|id| *id != now.cluster_id);
-    let is_forked = evidence.timeline.iter().any(|own| own.compare(&backups.timeline).differs());
-    let finding = match &backups.newest {
-        Err(why) => Finding::new(Check::BackupMissing, Severity::Critical, "there is no backup")
-            .because([format!("{target}: {why}")]),
-        Ok(_) if is_foreign || is_forked => {
-            let how = if is_foreign { "not of" } else { "of another timeline of" };
-            let line = format!("the newest one in {target} is {how} cluster {}", now.cluster_id);
-            let summary = "there is no backup of this cluster";
-            let finding = Finding::new(Check::BackupMissing, Severity::Critical, summary);
-            let advice = "give it a target of its own; if it was restored from this one, save \
-                          there with --new-cluster";
-            let finding = finding.because([line]).mend(advice, "etcdctl backup save TARGET");
-            return report.findings.push(finding);
-        }
-        Ok(time) => {
-            let age_s = (now.time_ms - unix_ms(*time)).max(0) as f64 / 1e3;
-            let age = format!("the newest backup in {target} is {} old", span(age_s));
-            if age_s <= thresholds.backup_age.as_secs_f64() {
-                return report.facts.push(age);
-            }
-            Finding::new(Check::BackupOld, Severity::Warning, "the backup is old").because([age])
-        }
-    };
-    if BackupSchedule::of(now).is_some() {
-        // A backup by hand could put plain data into a target for encrypted backups.
-        let advice =
-            "compare this target with --backup-target of the members, and read their events";
-        return report.findings.push(finding.mend(advice, "etcdctl autopilot events"));
-    }
-    let command = format!("etcdctl backup save {}", shell_word(&target));
-    report.findings.push(finding.mend("save a backup, and repeat that with a timer", command));
 }

@@ -58,6 +58,7 @@ fn cluster(change: impl FnOnce(&mut Vec<Member>)) -> Evidence {
         open_for: Ok(None),
         waiting: Ok(Vec::new()),
         drained: Ok(Vec::new()),
+        backup_problems: Vec::new(),
         prefixes: Ok(Vec::new()),
         live_bytes: None,
         timeline: Ok(Default::default()),

@@ -13,8 +13,7 @@ const ADVICE: &str = "choose the side to keep, and send all clients there; stop 
     members, and save their data with `etcdutl snapshot save --data-dir DIR other.db`; the command \
     below lists the keys to copy back; move their data directories away, remove them if they are \
     still listed, and add them again; if a member that you keep is fenced, run \
-    `etcdutl unfence --data-dir DIR`; if backups are refused afterwards, save one with \
-    --new-cluster";
+    `etcdutl unfence --data-dir DIR`; then run doctor again";
 
 /// The findings whose advice changes neither data nor members.
 const SAFE_ADVICE: [Check; 5] = [

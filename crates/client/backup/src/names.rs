@@ -1,0 +1,39 @@
+//! The names of the files in a store.
+
+use crate::manifest::{BackupKind, Manifest};
+
+pub(crate) fn manifest_name(number: u64) -> String {
+    format!("backup-{number:010}.json")
+}
+
+pub(crate) fn hold_name(number: u64) -> String {
+    format!("backup-{number:010}.hold")
+}
+
+pub(crate) fn new_data_name(number: u64, kind: BackupKind) -> String {
+    let extension = if kind == BackupKind::Changes { "changes" } else { "snapshot" };
+    format!("backup-{number:010}-{:08x}.{extension}", fastrand::u32(..))
+}
+
+pub(crate) fn claim_name(backup: &Manifest) -> String {
+    let stem = backup.file.split('.').next().unwrap_or_default();
+    format!("{stem}.claim")
+}
+
+pub(crate) fn number_of_data(name: &str) -> Option<u64> {
+    let (number, extension) = split_attempt(name)?;
+    matches!(extension, ".changes" | ".snapshot").then_some(number)
+}
+
+/// The number and the extension of a name that has a random part.
+pub(crate) fn split_attempt(name: &str) -> Option<(u64, &str)> {
+    let (number, rest) = split_number(name)?;
+    let (random, extension) = rest.strip_prefix('-')?.split_at_checked(8)?;
+    let is_random = random.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_random.then_some((number, extension))
+}
+
+pub(crate) fn split_number(name: &str) -> Option<(u64, &str)> {
+    let (digits, rest) = name.strip_prefix("backup-")?.split_at_checked(10)?;
+    Some((go::parse_uint(digits, go::Base::Ten).ok()?, rest))
+}

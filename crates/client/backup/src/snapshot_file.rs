@@ -1,0 +1,61 @@
+//! Describes a snapshot file as the only backup of a store, so that a restore can read it.
+
+use std::path::Path;
+
+use jiff::Timestamp;
+use serde::Deserialize;
+
+use crate::database::{self, Input, KEY};
+use crate::error::Error;
+use crate::manifest::{BackupKind, Chain, Extension, Manifest, Origin};
+
+/// The name of the file in that store.
+pub(crate) const DATA_NAME: &str = "backup-0000000001-00000000.snapshot";
+
+/// A record in the `members` bucket.
+#[derive(Deserialize)]
+struct StoredMember {
+    #[serde(rename = "peerURLs")]
+    peer_urls: Vec<String>,
+}
+
+/// The manifest of a snapshot file. Its time is that of the file.
+pub(crate) fn manifest(path: &Path) -> Result<Manifest, Error> {
+    let input = Input::open(path, format!("{path:?}"))?;
+    let compact_revision = input.compact_revision()?;
+    let oldest_revision = compact_revision.max(1);
+    let last = input.reader.last(KEY)?.map(|(key, _)| input.revision(&key)).transpose()?;
+    let modified =
+        path.metadata().and_then(|it| it.modified()).map_err(Error::file("read", path))?;
+    let time = Timestamp::try_from(modified).unwrap_or_default();
+    let (bytes, sha256) = database::trailer(path)?;
+
+    let mut extension = Extension::default();
+    let invalid = |what: &str| Error::new(format!("{path:?} has {what}"));
+    if let Some(text) = input.reader.get(b"etcdd_timeline", b"timeline")? {
+        let timeline = String::from_utf8_lossy(&text).parse();
+        extension.provenance.timeline = timeline.map_err(|_| invalid("an invalid timeline"))?;
+    }
+    for record in input.reader.records(b"members")? {
+        let member: StoredMember =
+            serde_json::from_slice(&record?.1).map_err(|_| invalid("an invalid member"))?;
+        extension.provenance.peer_urls.extend(member.peer_urls);
+    }
+    Ok(Manifest {
+        number: 1,
+        kind: BackupKind::First,
+        time,
+        oldest_revision,
+        revision: last.unwrap_or_default().max(oldest_revision),
+        compact_revision,
+        hash: None,
+        file: DATA_NAME.to_owned(),
+        bytes,
+        sha256,
+        chain: Chain::starting_at(1, time, bytes),
+        origin: Origin::default(),
+        sample: None,
+        encryption: None,
+        extension,
+    })
+}

@@ -1,0 +1,164 @@
+//! Times as users write them, and as our tools print them.
+
+use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::rfc2822;
+use jiff::tz::{Offset, TimeZone};
+use jiff::{SignedDuration, Timestamp, Zoned};
+
+/// The value of a flag that names a time in the past.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PastTime {
+    /// This many seconds before the current time.
+    Ago(i64),
+    /// This time.
+    At(Timestamp),
+}
+
+const FORMS: &str =
+    "is not a time like 10m, 15:04, \"2026-01-31 15:04:05\" or 2026-01-31T15:04:05Z";
+
+impl PastTime {
+    /// `now` supplies a missing date and zone. The error continues a sentence about the text.
+    pub fn parse(text: &str, now: &Zoned) -> Result<Self, &'static str> {
+        let text = text.trim().trim_end_matches(',').replace('\u{202f}', " ");
+        // A bare number is probably a revision, but `1200` is also ISO 8601 for noon.
+        if text.starts_with(['-', '+']) || text.parse::<f64>().is_ok() {
+            return Err(FORMS);
+        }
+        if let Ok(period) = go::parse_period(text.strip_suffix(" ago").unwrap_or(&text)) {
+            return Ok(Self::Ago(period.as_secs().cast_signed()));
+        }
+        if let Some(time) = parse_complete(&text) {
+            return Ok(Self::At(time));
+        }
+        let (local, zone) = split_zone(&text, now)?;
+        let local = parse_local(local.trim(), now.with_time_zone(zone.clone()).date());
+        match zone.to_ambiguous_timestamp(local.ok_or(FORMS)?).unambiguous() {
+            Ok(time) => Ok(Self::At(time)),
+            Err(_) => Err("is skipped or repeated in this time zone; add an offset such as +01:00"),
+        }
+    }
+
+    /// Parses the time of a restore, which must not be a time of day that is still to come. Shortly
+    /// after midnight, `23:50` would otherwise select the newest backup.
+    pub fn parse_past(text: &str, now: &Zoned) -> Result<Timestamp, &'static str> {
+        let time = Self::parse(text, now)?.resolve(now.timestamp());
+        if time > now.timestamp() && Self::is_relative(text) {
+            return Err("is in the future; add the date, or put `yesterday` before it");
+        }
+        Ok(time)
+    }
+
+    /// Whether a text means another time on another day.
+    #[must_use]
+    pub fn is_relative(text: &str) -> bool {
+        let on = |now: Timestamp| {
+            Self::parse(text, &now.to_zoned(TimeZone::UTC)).map(|it| it.resolve(now))
+        };
+        on(Timestamp::UNIX_EPOCH) != on(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(24))
+    }
+
+    fn resolve(self, now: Timestamp) -> Timestamp {
+        match self {
+            Self::Ago(seconds) => now - SignedDuration::from_secs(seconds),
+            Self::At(time) => time,
+        }
+    }
+}
+
+/// Parses RFC 3339, RFC 2822, `@SECONDS`, and the output of `date --utc`.
+fn parse_complete(text: &str) -> Option<Timestamp> {
+    let of_date = || Offset::UTC.to_timestamp(DateTime::strptime("%a %b %e %T UTC %Y", text)?);
+    (text.parse().ok())
+        .or_else(|| Some(rfc2822::parse(text).ok()?.timestamp()))
+        .or_else(|| Timestamp::from_second(text.strip_prefix('@')?.parse().ok()?).ok())
+        .or_else(|| of_date().ok())
+}
+
+/// Splits off a final `[Europe/Berlin]`, `+01:00`, Go's `+0100 CET`, `UTC` or `Z`.
+fn split_zone<'a>(text: &'a str, now: &Zoned) -> Result<(&'a str, TimeZone), &'static str> {
+    if let Some((local, name)) = text.strip_suffix(']').and_then(|text| text.split_once('[')) {
+        return Ok((local, jiff::tz::db().get(name).map_err(|_| "names an unknown time zone")?));
+    }
+    // The hyphens of a date come before the first colon.
+    if let Some(at) = text.rfind(['+', '-']).filter(|at| text[..*at].contains(':')) {
+        let offset = text[at..].split(' ').next().unwrap_or_default();
+        let epoch: Timestamp = format!("1970-01-01T00:00{offset}").parse().map_err(|_| FORMS)?;
+        let offset = Offset::try_from(-epoch.as_duration()).map_err(|_| FORMS)?;
+        return Ok((&text[..at], TimeZone::fixed(offset)));
+    }
+    Ok(match ["UTC", "utc", "GMT", "Z"].iter().find_map(|name| text.strip_suffix(name)) {
+        Some(local) => (local, TimeZone::UTC),
+        None => (text, now.time_zone().clone()),
+    })
+}
+
+/// Parses a day, a time of day, or both.
+fn parse_local(text: &str, today: Date) -> Option<DateTime> {
+    let text = text.to_lowercase();
+    let (day, clock) = if let Some(clock) = text.strip_prefix("yesterday ") {
+        (today.yesterday().ok()?, clock)
+    } else if text.get(4..5) == Some("-") {
+        let (day, clock) = text.split_once([' ', 't']).unwrap_or((&text, "0:00"));
+        (Date::strptime("%Y-%m-%d", day).ok()?, clock)
+    } else {
+        (today, text.strip_prefix("today ").unwrap_or(&text))
+    };
+    let clock = clock.trim_start_matches([' ', ',']).replace(' ', "");
+    let formats = ["%I:%M:%S%p", "%I:%M%p", "%I%p", "%H:%M:%S%.f", "%H:%M"];
+    let time = formats.iter().find_map(|format| Time::strptime(format, &clock).ok())?;
+    Some(day.to_datetime(time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2026-01-31T08:05:00Z
+    const MORNING: Timestamp = Timestamp::constant(1_769_846_700, 0);
+
+    fn parse(text: &str) -> Result<Timestamp, &'static str> {
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("it is valid");
+        let now = MORNING + SignedDuration::from_mins(10);
+        PastTime::parse(text, &now.to_zoned(zone)).map(|time| time.resolve(now))
+    }
+
+    #[test]
+    fn what_people_type_and_what_tools_print_is_accepted() {
+        let texts = "10m|10m ago|10min|10 minutes ago|0d600s|9:05|09:05:00|9:05 AM|today 9:05|\
+            10:05+02:00|8:05Z|8:05 UTC|2026-01-31 9:05|2026-01-31T08:05:00.000Z,|\
+            2026-01-31T09:05:00.000000+0100|2026-01-31 08:05:00 UTC|2026-01-31 03:05:00 -0500|\
+            2026-01-31 09:05:00 +0100 CET|2026-01-31T08:05[UTC]|Sat, 31 Jan 2026 09:05:00 +0100|\
+            Sat Jan 31 08:05:00 UTC 2026|@1769846700";
+        texts.split('|').for_each(|text| assert_eq!(parse(text), Ok(MORNING), "{text}"));
+        for (text, later_ms) in [
+            ("yesterday 9:05pm", -12 * 3_600_000),
+            ("2026-01-31", -(9 * 60 + 5) * 60_000),
+            ("1 week 10 minutes ago", -7 * 86_400_000),
+            ("9:05:00.681", 681),
+        ] {
+            assert_eq!(parse(text), Ok(MORNING + SignedDuration::from_millis(later_ms)), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_time_with_a_date_may_be_in_the_future() {
+        let now = MORNING.to_zoned(TimeZone::UTC);
+        let texts = ["10m", "23:50", "yesterday 23:50", "2999-01-01 23:50"];
+        assert_eq!(texts.map(PastTime::is_relative), [true, true, true, false]);
+        assert_eq!(
+            texts.map(|it| PastTime::parse_past(it, &now).is_ok()),
+            [true, false, true, true]
+        );
+    }
+
+    #[test]
+    fn nothing_is_guessed() {
+        let texts = "|0|1200|-10m|1 month|25:00|13:00+99|13:00 EST|2026-02-30|yesterday|é-é:";
+        texts.split('|').for_each(|text| assert_eq!(parse(text), Err(FORMS), "{text}"));
+        for text in ["2025-10-26 02:30", "2025-03-30 02:30"] {
+            assert!(parse(text).is_err_and(|why| why.contains("add an offset")), "{text}");
+            assert!(parse(&format!("{text}+01:00")).is_ok(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! What a cluster replicates about its backups.
+//!
+//! A member commits a random identity before it writes the manifest of a scheduled backup. A copy
+//! of the cluster, or a disk that was rolled back, lacks the later identities. So it knows that
+//! another writer has saved those backups, without relying on clocks or addresses.
+
+use alloc::vec::Vec;
+
+use prost::Message;
+use serde::{Deserialize, Serialize};
+
+/// The identities that a cluster remembers. One would do, but a manifest can fail after its commit,
+/// and a cluster can return to an earlier target. They take 8 kB.
+const IDENTITIES_MAX: usize = 1_024;
+
+/// The members whose last corruption is remembered. Each manifest has a copy.
+const CORRUPTIONS_MAX: usize = 16;
+
+/// The replicated record of a cluster's backups. Snapshot files do not contain it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BackupLedger {
+    /// The identities of the latest scheduled backups, oldest first.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub identities: Vec<u64>,
+    /// The last corruption of each member, oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub corruptions: Vec<Corruption>,
+}
+
+/// A CORRUPT alarm, or the repair of a member.
+#[derive(Clone, Copy, PartialEq, Eq, Message, Deserialize, Serialize)]
+pub struct Corruption {
+    /// The member's ID; 0 if the alarm names no member.
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    /// The Raft index of the alarm or the repair.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+}
+
+impl BackupLedger {
+    /// Records the identity of a backup.
+    pub fn add_identity(&mut self, identity: u64) {
+        push_bounded(&mut self.identities, identity, IDENTITIES_MAX);
+    }
+
+    /// Records that a member's data was wrong before this index.
+    pub fn add_corruption(&mut self, member: u64, index: u64) {
+        self.corruptions.retain(|earlier| earlier.member != member);
+        push_bounded(&mut self.corruptions, Corruption { member, index }, CORRUPTIONS_MAX);
+    }
+
+    /// Whether another writer has committed this identity. A backup without one belongs to its
+    /// timeline.
+    #[must_use]
+    pub fn is_foreign(&self, identity: Option<u64>) -> bool {
+        identity.is_some_and(|identity| !self.identities.contains(&identity))
+    }
+}
+
+fn push_bounded<T>(items: &mut Vec<T>, item: T, length_max: usize) {
+    items.push(item);
+    items.drain(..items.len().saturating_sub(length_max));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ledger_keeps_its_newest_records() {
+        let mut ledger = BackupLedger::default();
+        for number in 0..2_000 {
+            ledger.add_identity(number);
+            ledger.add_corruption(number / 2, number);
+        }
+        let is_foreign = [None, Some(975), Some(976), Some(2_000)].map(|it| ledger.is_foreign(it));
+        assert_eq!(is_foreign, [false, true, false, true]);
+        assert_eq!(ledger.corruptions.len(), CORRUPTIONS_MAX);
+        assert_eq!(ledger.corruptions[0], Corruption { member: 984, index: 1_969 });
+    }
+}

@@ -1,0 +1,44 @@
+//! The ledger of backups.
+
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use recovery::ledger::{BackupLedger, Corruption};
+
+use super::world::World;
+use crate::{Command, Level, Refusal, record_backup};
+
+fn ledger(world: &World) -> BackupLedger {
+    world.published().backup_ledger().expect("no faults")
+}
+
+/// Returns the index of the request.
+fn alarm(world: &mut World, action: AlarmAction, alarm: AlarmType) -> u64 {
+    let request = AlarmRequest { action: action.into(), member_id: 7, alarm: alarm.into() };
+    world.run(Command { alarm: Some(request), ..Command::default() }).expect("it is valid");
+    world.published().applied.index.0
+}
+
+#[test]
+fn nothing_is_recorded_before_the_upgrade_is_finished() {
+    let mut world = World::new();
+    world.raise(Level::SHARED_SETTINGS);
+    assert_eq!(world.run(record_backup(5)).err(), Some(Refusal::Unsupported));
+    alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
+    assert_eq!(ledger(&world), BackupLedger::default());
+}
+
+#[test]
+fn identities_and_corruptions_are_recorded_without_a_revision_despite_alarms() {
+    let mut world = World::new();
+    world.raise(Level::BACKUPS);
+    let index = alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
+    alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
+    alarm(&mut world, AlarmAction::Activate, AlarmType::Nospace);
+    world.run(record_backup(5)).expect("no alarm forbids it");
+    assert_eq!(ledger(&world).corruptions, [Corruption { member: 7, index }]);
+
+    let index = alarm(&mut world, AlarmAction::Deactivate, AlarmType::Corrupt);
+    let world = world.restart(0);
+    assert_eq!(ledger(&world).corruptions, [Corruption { member: 7, index }]);
+    assert_eq!((ledger(&world).identities, world.revision()), ([5].into(), 1));
+}

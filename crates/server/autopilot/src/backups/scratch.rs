@@ -1,0 +1,68 @@
+//! The local directories in which a member prepares a backup.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use backup::remove_drafts;
+use config::BackupConfig;
+use home::{SpaceDemand, SpaceLimits};
+use tracing::warn;
+
+use super::target::apart;
+use crate::pilot::Pilot;
+
+/// Chooses and cleans a directory for temporary files.
+pub(super) fn prepare(pilot: &Pilot, config: &BackupConfig) -> Result<PathBuf, String> {
+    let (usual, spill) = scratch_directories(pilot);
+    for directory in [&usual].into_iter().chain(&spill) {
+        remove_drafts(directory)?;
+        pki::make_directory(directory)?;
+    }
+    let Some(spill) = spill else { return Ok(usual) };
+    Ok(if check_space(pilot, config, &usual).is_ok() { usual } else { spill })
+}
+
+/// A backup must not take the space that the member needs for its clients.
+pub(super) fn check_space(
+    pilot: &Pilot,
+    config: &BackupConfig,
+    scratch: &Path,
+) -> Result<(), String> {
+    let disk = rustix::fs::statvfs(scratch).map_err(|error| error.to_string())?;
+    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks * disk.f_frsize);
+    let device = |path: &Path| Some(path.metadata().ok()?.dev());
+    // The second copy is the ciphertext for a bucket, or the backup itself.
+    let is_elsewhere = device(config.target.as_ref()).is_some_and(|it| Some(it) != device(scratch));
+    // A snapshot is not compressed, and up to a tenth of its pages is padding.
+    let copy = pilot.handle.peek(|state| state.size()) / 5 * 6;
+    let copies = if is_elsewhere || backup::can_drain(scratch) { 1 } else { 2 };
+    let demand = SpaceDemand::of_data(pilot.handle.engine_stats().disk_bytes);
+    let needed = SpaceLimits::new(total, demand).ample + copy * copies;
+    let why = || {
+        let place = scratch.display();
+        format!(
+            "{place} has {free} free bytes, and a backup needs {needed}; see \
+                 --backup-spill-dir; the Raft log also grows while a member is down"
+        )
+    };
+    (free >= needed).then_some(()).ok_or_else(why)
+}
+
+/// Removes what an interrupted backup has left. It can be as large as the store, and is not
+/// encrypted.
+pub(super) async fn remove_scratch(pilot: &Pilot) {
+    let (usual, spill) = scratch_directories(pilot);
+    let removed = apart(async move || {
+        Ok([usual].iter().chain(&spill).try_for_each(|it| remove_drafts(it))?)
+    });
+    if let Err(error) = removed.await {
+        warn!("error" = error, "failed to remove the files of an interrupted backup");
+    }
+}
+
+/// The usual directory for temporary files, and the one in `--backup-spill-dir`.
+fn scratch_directories(pilot: &Pilot) -> (PathBuf, Option<PathBuf>) {
+    let name = format!("etcdd-backup-{}", pilot.handle.identity().node);
+    let spill = pilot.config.cluster.autopilot.backup_spill_dir.as_ref();
+    (pilot.config.data_dir.join("member/backup"), spill.map(|spill| spill.join(name)))
+}

@@ -1,0 +1,290 @@
+//! Who saves into a target, and the commands that the log and `doctor` print when that goes wrong.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+use integration::{Cluster, Etcdctl, Member, PATIENCE, Server, eventually, succeed};
+use tempfile::TempDir;
+
+use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
+use crate::debug::metric;
+use crate::disk_full::Disk;
+use crate::doctor::{Report, commands_in, paste};
+use crate::stale_logs::copy;
+use crate::timelines::force;
+
+/// A directory whose name needs quotes, and the flags of the members that save to it.
+struct Target {
+    directory: TempDir,
+    path: String,
+    is_encrypted: bool,
+}
+
+impl Target {
+    fn plain_and_encrypted() -> [Self; 2] {
+        [false, true].map(|is_encrypted| {
+            let directory = TempDir::new().unwrap();
+            let path = directory.path().join("our backups").display().to_string();
+            fs::create_dir(&path).unwrap();
+            Self { directory, path, is_encrypted }
+        })
+    }
+
+    fn prepare(&self, members: usize) -> Cluster {
+        let mut flags = vec!["--backup-target", &self.path, "--backup-interval=1s"];
+        flags.push("--backup-keep-for=2s");
+        flags.extend(["--backup-encrypt-to", RECIPIENT].iter().filter(|_| self.is_encrypted));
+        Cluster::prepare(Server::under_test(), members, &flags)
+    }
+
+    /// Starts a cluster, and waits for a backup with an identity.
+    fn start(&self, members: usize) -> (Cluster, Etcdctl) {
+        let mut cluster = self.prepare(members);
+        cluster.start_all();
+        let etcdctl = cluster.own_etcdctl().patient();
+        wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
+        put_and_wait_for_backup(&etcdctl, "first", &self.path);
+        (cluster, etcdctl)
+    }
+
+    /// The numbers of the backups in whose JSON a field has this value.
+    fn numbers(&self, etcdctl: &Etcdctl, field: &str, value: &serde_json::Value) -> Vec<u64> {
+        // Retention can delete a manifest between the listing and the read.
+        let list = ["backup", "list", &self.path, "-wjson"];
+        let listed = eventually(PATIENCE, "the backups", || etcdctl.attempt(&list));
+        let backups = listed.lines().map(|it| it.parse::<serde_json::Value>().unwrap());
+        backups.filter(|it| it[field] == *value).map(|it| it["number"].as_u64().unwrap()).collect()
+    }
+
+    fn held(&self, etcdctl: &Etcdctl) -> Vec<u64> {
+        self.numbers(etcdctl, "held", &true.into())
+    }
+
+    /// The keys in the newest backup, or in the one that these flags select.
+    fn keys(&self, etcdctl: &Etcdctl, flags: &[&str]) -> Result<String, String> {
+        let [key, _] = identity_files(self.directory.path());
+        let scratch = TempDir::new().unwrap();
+        let file = scratch.path().join("db").display().to_string();
+        let restore = ["backup", "restore", &self.path, &file, "--identity-file", &key];
+        etcdctl.attempt(&[&restore, flags].concat())?;
+        let get = ["get", "", "--prefix", "--keys-only", "--snapshot", &file];
+        let keys = succeed(Command::new(&etcdctl.path).args(get));
+        Ok(Vec::from_iter(keys.split_whitespace()).join(" "))
+    }
+
+    /// Checks that the cluster's keys are saved, that nothing is held, and that backups expire.
+    fn check_healthy(&self, etcdctl: &Etcdctl, keys: &str) {
+        let findings = ["!backup-refused", "!backup-second-writer", "!backup-retention"];
+        Report::wait_for(etcdctl, &["--backup", &self.path], &findings);
+        let earlier = self.numbers(etcdctl, "held", &serde_json::Value::Null);
+        let oldest = Path::new(&self.path).join(format!("backup-{:010}.json", earlier[0]));
+        harness::until("the oldest backup has expired", || !oldest.exists());
+        assert_eq!(eventually(PATIENCE, "a restore", || self.keys(etcdctl, &[])), keys);
+        let plain = self.numbers(etcdctl, "encryption", &serde_json::Value::Null);
+        assert_eq!(plain.is_empty(), self.is_encrypted);
+    }
+}
+
+/// Runs the command in a member's log line, as an operator on its machine would.
+fn follow_log(member: &mut Member, etcdctl: &Etcdctl, text: &str) {
+    let line = member.wait_for_log(&[text]);
+    let command = commands_in(&line).next().expect("the line has a command");
+    paste(&format!("ETCDCTL_ENDPOINTS={} {command}", etcdctl.endpoints.join(",")));
+}
+
+#[test]
+fn a_cold_copy_and_the_returning_original_both_keep_their_backups() {
+    for (target, asks_doctor) in Target::plain_and_encrypted().iter().zip([true, false]) {
+        let (mut original, etcdctl) = target.start(1);
+        original.members[0].terminate();
+        let mut clone = target.prepare(1);
+        copy(&original.members[0].data_dir, &clone.members[0].data_dir);
+        clone.start_all();
+        put_and_wait_for_backup(&clone.own_etcdctl().patient(), "of-the-copy", &target.path);
+        original.members[0].start();
+        etcdctl.run(&["put", "of-the-original", ""]);
+
+        let report = Report::wait_for(&etcdctl, &[], &["backup-second-writer"]);
+        report.check_mentions("backup-second-writer", &clone.members[0].peer_url);
+        assert!(metric(&original, r#"etcdd_backup_blocked{reason="second_writer"}"#) > 0.0);
+        let held = target.held(&etcdctl);
+        harness::until("they take turns", || target.held(&etcdctl).len() > held.len() + 6);
+        assert!(target.held(&etcdctl).starts_with(&held));
+        let error = target.keys(&etcdctl, &[]).unwrap_err();
+        let restore = |cluster: &Cluster| {
+            let line = error.lines().rfind(|it| it.ends_with(&cluster.members[0].peer_url));
+            let number = line.expect(&error).split([' ', ':']).nth(3).unwrap();
+            target.keys(&etcdctl, &["--number", number]).unwrap()
+        };
+        assert_eq!(
+            [&original, &clone].map(restore),
+            ["first of-the-original", "first of-the-copy"]
+        );
+        let listed = etcdctl.output(&["backup", "list", &target.path], "");
+        assert!(String::from_utf8_lossy(&listed.stderr).contains("two clusters save"));
+
+        clone.members[0].kill();
+        if asks_doctor {
+            report.follow("backup-second-writer", "save");
+        } else {
+            follow_log(&mut original.members[0], &etcdctl, "two clusters save");
+        }
+        target.check_healthy(&etcdctl, "first of-the-original");
+    }
+}
+
+#[test]
+fn a_forced_survivor_warns_that_the_backups_are_ahead() {
+    for (target, asks_doctor) in Target::plain_and_encrypted().iter().zip([false, true]) {
+        let (mut cluster, _) = target.start(3);
+        cluster.make_leader(0);
+        let [first, last] =
+            [0, 2].map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]).patient());
+        last.run(&["get", "first"]);
+        cluster.members[2].kill();
+        (0..4).for_each(|_| drop(first.run(&["put", "lost", ""])));
+        put_and_wait_for_backup(&first, "lost", &target.path);
+        cluster.members.iter_mut().for_each(Member::kill);
+        force(&mut cluster.members[2]);
+
+        let ahead = "is ahead, with writes that the newest lacks: 5";
+        let report = Report::wait_for(&last, &[], &["backup-retention"]);
+        report.check_mentions("backup-retention", ahead);
+        let number = target.held(&last).pop().unwrap().to_string();
+        assert_eq!(target.keys(&last, &["--number", &number]).unwrap(), "first lost");
+        if asks_doctor {
+            report.follow("backup-retention", "prune");
+        } else {
+            follow_log(&mut cluster.members[2], &last, ahead);
+        }
+        target.check_healthy(&last, "first");
+    }
+}
+
+#[test]
+fn an_emptied_cluster_is_refused_until_an_operator_accepts_it() {
+    for asks_doctor in [true, false] {
+        for target in Target::plain_and_encrypted() {
+            let (mut cluster, etcdctl) = target.start(1);
+            cluster.members[0].kill();
+            cluster.members[0].wipe();
+            cluster.members[0].start();
+            etcdctl.run(&["put", "second", ""]);
+            let report = Report::wait_for(&etcdctl, &[], &["backup-refused"]);
+            assert_eq!(target.keys(&etcdctl, &[]).unwrap(), "first");
+            if asks_doctor {
+                report.follow("backup-refused", "save");
+            } else {
+                follow_log(&mut cluster.members[0], &etcdctl, "refuses this cluster");
+            }
+            target.check_healthy(&etcdctl, "second");
+        }
+    }
+}
+
+#[test]
+fn a_rolled_back_disk_prunes_only_its_own_backups() {
+    let [target, _] = Target::plain_and_encrypted();
+    let (mut cluster, etcdctl) = target.start(1);
+    let member = &mut cluster.members[0];
+    let old = member.data_dir.with_extension("old");
+    member.kill();
+    copy(&member.data_dir, &old);
+    member.start();
+    put_and_wait_for_backup(&etcdctl, "lost", &target.path);
+    member.kill();
+    copy(&old, &member.data_dir);
+    member.start();
+
+    Report::wait_for(&etcdctl, &[], &["backup-retention", "!backup-second-writer"]);
+    let held = target.held(&etcdctl);
+    let own = Path::new(&target.path).join(format!("backup-{:010}.json", held[held.len() - 1] + 1));
+    harness::until("its first backup has expired", || !own.exists());
+    assert_eq!(target.held(&etcdctl), held);
+    assert_eq!(eventually(PATIENCE, "a restore", || target.keys(&etcdctl, &[])), "first");
+}
+
+#[test]
+fn an_unmounted_disk_needs_a_command_but_a_new_one_does_not() {
+    harness::require_root();
+    for mut target in Target::plain_and_encrypted() {
+        let disk = Disk::of_size("8m");
+        target.path = disk.path().display().to_string();
+        let (mut cluster, etcdctl) = target.start(1);
+        let run = |words: &str| {
+            let mut words = words.split(' ');
+            succeed(Command::new(words.next().unwrap()).args(words).arg(&target.path))
+        };
+        cluster.members[0].kill();
+        run("umount");
+        run("mount -t tmpfs tmpfs");
+        cluster.members[0].start();
+        put_and_wait_for_backup(&etcdctl, "second", &target.path);
+
+        cluster.members[0].kill();
+        run("umount");
+        cluster.members[0].start();
+        cluster.members[0].wait_for_log(&["is not mounted"]);
+        assert_eq!(fs::read_dir(&target.path).unwrap().count(), 0);
+        follow_log(&mut cluster.members[0], &etcdctl, "is not mounted");
+        target.check_healthy(&etcdctl, "first second");
+        cluster.members[0].kill();
+        run("mount -t tmpfs tmpfs");
+    }
+}
+
+#[test]
+fn a_follower_saves_while_the_leader_cannot_use_the_target() {
+    for hangs in [false, true] {
+        let mut cluster = Cluster::prepare(Server::under_test(), 2, &["--backup-interval=1s"]);
+        let [broken, target] = ["broken", "target"].map(|it| cluster.path().join(it));
+        fs::create_dir(&target).unwrap();
+        if hangs {
+            fs::create_dir(&broken).unwrap();
+            succeed(Command::new("mkfifo").arg(broken.join("backup-0000000001.json")));
+        }
+        for (member, path) in cluster.members.iter_mut().zip([&broken, &target]) {
+            member.add_flag(format!("--backup-target={}", path.display()));
+        }
+        cluster.start_all();
+        cluster.make_leader(0);
+        put_and_wait_for_backup(&cluster.own_etcdctl().patient(), "key", target.to_str().unwrap());
+    }
+}
+
+#[test]
+fn the_lock_of_a_dead_machine_stops_no_backup() {
+    let [target, _] = Target::plain_and_encrypted();
+    let unfinished = ["backup-next.part", "backup-0000000001.json.part"]
+        .map(|name| Path::new(&target.path).join(name));
+    let locks = unfinished.each_ref().map(|path| File::create(path).unwrap());
+    locks.iter().for_each(|file| file.lock().unwrap());
+    let (_cluster, _) = target.start(1);
+    assert!(unfinished.iter().all(|path| path.exists()));
+    locks[0].set_modified(std::time::UNIX_EPOCH).unwrap();
+    locks[1].unlock().unwrap();
+    harness::until("they are removed", || !unfinished.iter().any(|path| path.exists()));
+}
+
+#[test]
+fn a_repair_starts_a_chain_and_marks_the_backups_of_that_member() {
+    let [target, _] = Target::plain_and_encrypted();
+    let mut cluster = crate::repair::restored([0, 1, 1], &[]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]).patient();
+    wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
+    let save = ["backup", "save", &target.path];
+    etcdctl.run(&["put", "more", ""]);
+    etcdctl.run(&save);
+    etcdctl.run(&["compaction", "--physical", "2"]);
+    let repair = ["member", "repair", &format!("{:x}", cluster.member_id(0))];
+    eventually(PATIENCE, "the repair", || etcdctl.attempt(&repair));
+
+    assert!(etcdctl.run(&save).contains("full (a member was corrupt"));
+    assert!(etcdctl.run(&save).contains("changes"));
+    assert_eq!(target.keys(&etcdctl, &[]).unwrap(), "key more");
+    assert_eq!(target.numbers(&etcdctl, "suspect", &true.into()), [1]);
+    let verified = etcdctl.output(&["backup", "verify", &target.path, "--number=1"], "");
+    assert!(String::from_utf8_lossy(&verified.stderr).contains("later found corrupt"));
+}
