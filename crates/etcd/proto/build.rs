@@ -100,6 +100,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(["."])
         .bytes(["."])
         .skip_debug(SECRET)
+        .type_attribute(".etcdd.autopilot.v1.BackupFactsResponse", "#[derive(Eq, Hash)]")
         .type_attribute(".etcdd.limits.v1.LimitList", "#[derive(Eq)]")
         .extern_path(".etcdserverpb.TxnRequest", "crate::nesting::TxnRequest")
         .service_generator(Box::new(Services))

@@ -24,9 +24,9 @@ struct Target {
 impl Target {
     fn plain_and_encrypted() -> [Self; 2] {
         [false, true].map(|is_encrypted| {
-            let directory = TempDir::new().unwrap();
+            let directory = TempDir::new().expect("there is room");
             let path = directory.path().join("our backups").display().to_string();
-            fs::create_dir(&path).unwrap();
+            fs::create_dir(&path).expect("there is room");
             Self { directory, path, is_encrypted }
         })
     }
@@ -53,8 +53,11 @@ impl Target {
         // Retention can delete a manifest between the listing and the read.
         let list = ["backup", "list", &self.path, "-wjson"];
         let listed = eventually(PATIENCE, "the backups", || etcdctl.attempt(&list));
-        let backups = listed.lines().map(|it| it.parse::<serde_json::Value>().unwrap());
-        backups.filter(|it| it[field] == *value).map(|it| it["number"].as_u64().unwrap()).collect()
+        let backups = listed.lines().map(|it| it.parse::<serde_json::Value>().expect("it is JSON"));
+        backups
+            .filter(|it| it[field] == *value)
+            .map(|it| it["number"].as_u64().expect("a number"))
+            .collect()
     }
 
     fn held(&self, etcdctl: &Etcdctl) -> Vec<u64> {
@@ -64,7 +67,7 @@ impl Target {
     /// The keys in the newest backup, or in the one that these flags select.
     fn keys(&self, etcdctl: &Etcdctl, flags: &[&str]) -> Result<String, String> {
         let [key, _] = identity_files(self.directory.path());
-        let scratch = TempDir::new().unwrap();
+        let scratch = TempDir::new().expect("there is room");
         let file = scratch.path().join("db").display().to_string();
         let restore = ["backup", "restore", &self.path, &file, "--identity-file", &key];
         etcdctl.attempt(&[&restore, flags].concat())?;
