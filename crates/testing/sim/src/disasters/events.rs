@@ -103,17 +103,14 @@ impl DisasterRun<'_> {
     fn clone_disk(&mut self, at: usize) -> &'static str {
         let original = self.random.below(PRODUCTION);
         let Some(disk) = self.hosts[original].disk.clone() else { return "nothing to clone" };
+        let copy = DiskImage { force: Default::default(), cloned_from: Some(original), ..disk };
         // One machine stands for a copy of all members.
-        if disk.was_led && self.random.permille(500) {
-            self.install(
-                [at],
-                DiskImage { voters: [at].into(), force: Default::default(), ..disk },
-            );
+        if copy.was_led && self.random.permille(500) {
+            self.install([at], DiskImage { voters: [at].into(), ..copy });
             self.tally.note("disaster: cloned on its timeline");
             return "cloned, without the force flag";
         }
-        let cloned_from = Some(original);
-        self.install([at], DiskImage { force: Default::default(), cloned_from, ..disk });
+        self.install([at], copy);
         (self.hosts[at].has_force_flag, self.hosts[at].is_force_wanted) = (true, true);
         self.tally.note("disaster: cloned");
         "cloned, with the force flag"

@@ -196,9 +196,17 @@ impl DisasterRun<'_> {
         let may_coexist = self.survivors.contains(&own.history) || (0..MACHINES).any(is_led);
         for peer in (0..MACHINES).filter(|peer| own.record.voters.contains(&peer.to_string())) {
             let cause = self.successor_at(at, peer).filter(|_| own.record.timeline == own.timeline);
+            // A restore that its source has outlived is no successor of earlier histories either.
+            let is_outlived = || {
+                let restored = self.disk(peer);
+                restored.survived.iter().any(|(_, history)| *history == restored.history)
+            };
+            let is_spared = || may_coexist || is_outlived();
             ensure!(
-                cause.is_none_or(|cause| cause != ForkCause::Forced && may_coexist),
-                "machine {at} starts next to its successor on machine {peer}"
+                cause.is_none_or(|cause| cause != ForkCause::Forced && is_spared()),
+                "machine {at} starts next to its successor on machine {peer}: {:?} and {:?}",
+                own.record,
+                self.disk(peer).record
             );
         }
         Ok(())
