@@ -30,11 +30,12 @@ fn a_cluster_of_release_0_1_3_is_upgraded_under_load() {
 
 #[test]
 fn a_cluster_of_release_0_1_4_is_upgraded_under_load() {
-    // Both releases have the same command level, so a member can go back at any time.
+    // A member can go back until the upgrade is finished.
     let (former, present) = (Server::of_release(Release::V0_1_4), Server::under_test());
     let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
     let load = Load::start("load", cluster.endpoints(), 4);
     roll_through([present, &former, present], &mut cluster, &load);
+    cluster.own_etcdctl().patient().run(&["upgrade", "finish"]);
     assert!(cluster.own_etcdctl().run(&["upgrade", "status"]).contains("next: nothing"));
     load.wait_for_more(WRITES);
     cluster.check_only_writes(&load.finish());

@@ -50,7 +50,7 @@ pub struct Manifest {
     pub(crate) sha256: String,
     pub(crate) chain: Chain,
     pub(crate) origin: Origin,
-    /// Only releases up to 0.1.4 store one. The manifest's digest covers it.
+    /// Only releases up to 0.1.4 read it, but the JSON output has it. An encrypted backup has none.
     pub(crate) sample: Option<Sample>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<Encryption>,

@@ -322,7 +322,7 @@ async fn seal(
         (backup.bytes, backup.sha256) = database::whole_digest(staged.path()).await?;
         let authorities = store.recipients.seal(&source.facts.authorities)?;
         let recipients = store.recipients.names.clone();
-        backup.encryption = Some(Encryption { recipients, authorities });
+        (backup.sample, backup.encryption) = (None, Some(Encryption { recipients, authorities }));
     }
     Ok(())
 }
@@ -335,7 +335,7 @@ fn describe(
     contents: Contents,
     data: &PendingFile,
 ) -> Result<Manifest, Error> {
-    let Contents { time, oldest_revision, revision, compact_revision, hash } = contents;
+    let Contents { time, oldest_revision, revision, compact_revision, hash, sample } = contents;
     let (bytes, sha256) = database::trailer(data.path())?;
     Ok(Manifest {
         number,
@@ -350,7 +350,7 @@ fn describe(
         sha256,
         chain: Chain::starting_at(number, time, bytes),
         origin: source.origin.clone(),
-        sample: None,
+        sample,
         encryption: None,
         extension: Extension::default(),
     })

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::database::{Input, KEY, LEASE, Leases, Output, TOMBSTONE, revision_key};
 use crate::error::Error;
-use crate::manifest::{Manifest, Origin, sha256};
+use crate::manifest::{Manifest, Origin, Sample, sha256};
 use crate::pending::PendingFile;
 
 /// How long a watch may send nothing although the member has more changes. A watch has no timeout
@@ -61,6 +61,7 @@ pub(crate) struct Contents {
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
     pub(crate) hash: Option<u32>,
+    pub(crate) sample: Option<Sample>,
 }
 
 impl Source {
@@ -215,7 +216,9 @@ impl Source {
         let input = Input::open(file.path(), "the member's snapshot".to_owned())?;
         let compacted = input.compact_revision()?;
         let oldest_revision = compacted.max(1);
-        let last = input.reader.last(KEY)?.map(|(key, _)| input.revision(&key)).transpose()?;
+        let record = input.reader.last(KEY)?;
+        let last = record.as_ref().map(|(key, _)| input.revision(key)).transpose()?;
+        let sample = record.map(|it| input.decode(it)).transpose()?.and_then(sample_of);
         let revision = last.unwrap_or_default().max(oldest_revision);
         // For its compacted revision, a member returns the hash from before the compaction. It
         // computes a new hash if it is asked for the newest revision.
@@ -233,6 +236,7 @@ impl Source {
             revision,
             compact_revision: hash.map_or(compacted, |hash| hash.compact_revision),
             hash: hash.map(|hash| hash.hash),
+            sample,
         })
     }
 
@@ -252,12 +256,14 @@ impl Source {
         let leases = self.leases().await?;
         let mut output = Output::new(file)?;
         output.bucket(KEY)?;
-        // A watch can start at the compacted revision, but may miss some of its events.
-        if revision != previous.revision
-            && (!self.copy_events(&mut output, previous.revision, revision).await?
-                || self.is_compacted(previous.revision).await?)
-        {
-            return Ok(None);
+        let mut sample = previous.sample.clone();
+        if revision != previous.revision {
+            let last = self.copy_events(&mut output, previous.revision, revision).await?;
+            // A watch can start at the compacted revision, but may miss some of its events.
+            if last.is_none() || self.is_compacted(previous.revision).await? {
+                return Ok(None);
+            }
+            sample = last.and_then(sample_of);
         }
         output.bucket(LEASE)?;
         output.put_leases(&leases).await?;
@@ -268,34 +274,35 @@ impl Source {
             revision,
             compact_revision: hash.compact_revision,
             hash: Some(hash.hash),
+            sample,
         }))
     }
 
-    /// Writes the revisions after `after` and up to `last` as etcd stores them. Returns whether
-    /// all of them were there.
+    /// Writes the revisions after `after` and up to `last` as etcd stores them. Returns the last
+    /// record; `None` if revisions are missing.
     async fn copy_events(
         &self,
         output: &mut Output<'_>,
         after: i64,
         last: i64,
-    ) -> Result<bool, Error> {
+    ) -> Result<Option<KeyValue>, Error> {
         let silent =
             |at| Error::new(format!("the member stopped sending changes after revision {at}"));
         let watch = self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after + 1));
         let mut fragments = timeout(SILENCE_MAX, watch).await.map_err(|_| silent(after))??;
-        let (mut revision, mut sub) = (after, 0);
+        let (mut revision, mut sub, mut copied) = (after, 0, None);
         loop {
             let response = timeout(SILENCE_MAX, fragments.next()).await;
             let response = response.map_err(|_| silent(revision))?;
-            let Some(response) = unless_compacted(response)? else { return Ok(false) };
+            let Some(response) = unless_compacted(response)? else { return Ok(None) };
             for event in response.events {
                 let is_deletion = event.r#type() == EventType::Delete;
                 let mut record = event.kv.unwrap_or_default();
                 match record.mod_revision - revision {
                     0 => sub += 1,
-                    _ if revision == last => return Ok(true),
+                    _ if revision == last => return Ok(copied),
                     1 => (revision, sub) = (record.mod_revision, 0),
-                    _ => return Ok(false),
+                    _ => return Ok(None),
                 }
                 let mut key = revision_key(revision, sub);
                 if is_deletion {
@@ -303,10 +310,11 @@ impl Source {
                     record = KeyValue { key: record.key, ..KeyValue::default() };
                 }
                 output.put(&key, &record.encode_to_vec()).await?;
+                copied = Some(record);
             }
             // The last revision may continue in the next fragment.
             if revision >= last && !response.fragment {
-                return Ok(true);
+                return Ok(copied);
             }
         }
     }
@@ -388,6 +396,12 @@ pub(crate) async fn is_former_hash(
         Err(error) if error.reason() == Reason::Compacted => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// The sample for the last record of a backup. A deletion has no version.
+fn sample_of(record: KeyValue) -> Option<Sample> {
+    let current = if record.version > 0 { record.encode_to_vec() } else { Vec::new() };
+    (!record.key.is_empty()).then(|| Sample { key: record.key.to_vec(), sha256: sha256(current) })
 }
 
 fn unless_compacted<T>(answer: Result<T, client::Error>) -> Result<Option<T>, Error> {
