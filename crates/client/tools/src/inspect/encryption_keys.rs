@@ -25,6 +25,8 @@ type KeyName = Option<Bytes>;
 pub struct EncryptionKeys {
     /// The number of values for each resource prefix and key.
     uses: BTreeMap<(Bytes, KeyName), u64>,
+    /// The values whose combination is beyond the limit.
+    unchecked: u64,
 }
 
 impl EncryptionKeys {
@@ -36,6 +38,8 @@ impl EncryptionKeys {
         let used = (first_segments(key, 2), key_name(value));
         if self.uses.len() < USES_MAX || self.uses.contains_key(&used) {
             *self.uses.entry(used).or_default() += 1;
+        } else {
+            self.unchecked += 1;
         }
     }
 
@@ -60,6 +64,13 @@ impl EncryptionKeys {
                     Some(format!("cannot check the encryption of {values}: {error}"))
                 }
             });
+        }
+        if self.unchecked > 0 {
+            warnings.push(format!(
+                "the encryption of some values ({}) is not checked, because they have more than \
+                 {USES_MAX} resource types and keys; use a longer prefix",
+                self.unchecked
+            ));
         }
         warnings
     }
@@ -125,5 +136,8 @@ mod tests {
             (("/registry/secrets/".into(), Some("aescbc:v1:old".into())), 2),
         ];
         assert_eq!(keys.uses, expected.into());
+
+        (0..USES_MAX).for_each(|at| keys.add(format!("/registry/{at}/a").as_bytes(), &"".into()));
+        assert_eq!((keys.uses.len(), keys.unchecked), (USES_MAX, 3));
     }
 }
