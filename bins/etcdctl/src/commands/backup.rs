@@ -9,6 +9,7 @@ use backup::{
 use go::{format_size, quote};
 use jiff::Zoned;
 use proto::autopilotpb::BackupProblem;
+use recovery::succession::ProblemReason;
 use serde_json::json;
 use tools::inspect::LEASE_TTL_MAX_S;
 
@@ -110,8 +111,10 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
 pub(crate) fn list(call: &Call) -> Result<(), Failure> {
     let store = only_store(call, "list")?;
     let (mut outcome, backups) = (Ok(()), run(call, backup::list(&store))?);
-    // The loop reports a manifest that cannot be read.
-    let overview = run(call, backup::overview(&store)).unwrap_or_default();
+    let overview = call.wait(backup::overview(&store))?.unwrap_or_else(|error| {
+        eprintln!("Warning: holds and corrupt members are not shown: {error}");
+        Overview::default()
+    });
     for backup in backups {
         match backup {
             Ok(backup) => show_listed(call, &backup, &overview)?,
@@ -201,7 +204,7 @@ pub(super) fn given_s3_flags(call: &Call) -> impl Iterator<Item = String> {
 
 fn warn_about_holds(call: &Call, overview: &Overview) -> Result<(), Failure> {
     let Some(problem) = problem(call, &text(&call.arguments()[0]), overview) else { return Ok(()) };
-    let (what, condition) = match problem.reason == backup::ProblemReason::SecondWriter.name() {
+    let (what, condition) = match problem.reason == ProblemReason::SecondWriter.name() {
         true => ("two clusters save to this target", "Stop one of them. Then, against the other"),
         false => ("some backups are held", "To let them expire"),
     };

@@ -103,12 +103,11 @@ fn backups(call: &Call) -> Result<Backups, Failure> {
             .of_timeline(newest.timeline()),
         Err(error) => Backups::new(target.to_owned(), Err(error.to_string())),
     };
-    // A target that cannot be read is a finding already.
-    let overview = call.wait(backup::overview(&store))?.unwrap_or_default();
-    let recipients = overview.newest().into_iter().flat_map(backup::Manifest::recipients);
-    let encryption = recipients.map(|key| format!("--encrypt-to={key}"));
+    let overview = call.wait(backup::overview(&store))?.map_err(|error| error.to_string());
+    let newest = overview.iter().flat_map(backup::Overview::newest);
+    let encryption = newest.flat_map(|newest| backup::encryption_flags(newest.recipients()));
     backups.save_flags = encryption.chain(given_s3_flags(call)).collect();
-    backups.problem = problem(call, target, &overview);
+    backups.problem = overview.map(|overview| problem(call, target, &overview));
     Ok(backups)
 }
 

@@ -64,7 +64,7 @@ pub use drain::can_drain;
 pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
-pub use overview::{Overview, ProblemReason, overview};
+pub use overview::{Overview, encryption_flags, overview, problem};
 pub use pending::PendingFile;
 #[doc(hidden)]
 pub use pending::remove_drafts;

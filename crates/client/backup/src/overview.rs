@@ -1,7 +1,7 @@
 //! The writers of a store, and what they need an operator for.
 
 use proto::autopilotpb::BackupProblem;
-use recovery::succession::{Placement, Provenance, has_second_writer};
+use recovery::succession::{Placement, ProblemReason, Provenance, has_second_writer};
 
 use crate::catalog::Catalog;
 use crate::error::Error;
@@ -20,24 +20,37 @@ pub struct Overview {
     last_hold: u64,
     /// The number of backups before it.
     held: usize,
-}
-
-/// Why backups or their retention need an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProblemReason {
-    /// The target has the backups of another cluster.
-    Refused,
-    /// Two clusters have taken turns.
-    SecondWriter,
-    /// Retention keeps the backups of an earlier history.
-    Hold,
-    /// Expired backups could not be deleted.
-    PruneFailed,
+    /// Why a writer may be missing from the tips.
+    unread: Option<String>,
 }
 
 /// Reads the ends of the histories in a store.
 pub async fn overview(store: &Store) -> Result<Overview, Error> {
     Overview::read(&Catalog::read(store).await?).await
+}
+
+/// A problem of a target with these recipients, with the command that solves it.
+pub fn problem(
+    reason: ProblemReason,
+    evidence: Vec<String>,
+    (target, recipients): (&str, &[String]),
+) -> BackupProblem {
+    let command = |verb| Vec::from(["backup", verb, target, "--new-cluster"].map(String::from));
+    let arguments = match reason {
+        // A release alone would not last if the other writer's backup is the newest.
+        ProblemReason::Refused | ProblemReason::SecondWriter => {
+            command("save").into_iter().chain(encryption_flags(recipients)).collect()
+        }
+        ProblemReason::Hold => command("prune"),
+        ProblemReason::PruneFailed => Vec::new(),
+    };
+    let reason = reason.name().to_owned();
+    proto::message!(BackupProblem { reason: reason, evidence: evidence, arguments: arguments })
+}
+
+/// The flags with which `etcdctl backup save` encrypts to these recipients.
+pub fn encryption_flags(recipients: &[String]) -> impl Iterator<Item = String> {
+    recipients.iter().map(|key| format!("--encrypt-to={key}"))
 }
 
 impl Overview {
@@ -64,46 +77,56 @@ impl Overview {
             _ => ProblemReason::Hold,
         };
         let mut evidence = self.describe_writers();
+        evidence.extend(self.unread.clone());
         evidence.push(format!(
             "retention keeps the backups before number {} ({}), which may have another history",
             self.last_hold, self.held
         ));
-        Some(reason.problem(evidence, target, recipients))
+        Some(problem(reason, evidence, (target, recipients)))
     }
 
     /// Where a cluster runs, compared with the writers of the store.
     pub async fn placement(&self, store: &Store, cluster: &Provenance) -> Result<Placement, Error> {
         let reserved = store.reservations_of(&cluster.peer_urls).await?;
-        let is_in_place = self.tips.iter().any(|tip| cluster.shares_address(tip.provenance()));
-        Ok(match self.newest() {
-            Some(newest) if reserved.contains(&newest.number) => Placement::Chosen,
-            _ if is_in_place || !reserved.is_empty() => Placement::Known,
-            _ => Placement::Elsewhere,
-        })
+        let newest = self.newest().map_or(0, |newest| newest.number);
+        Ok(cluster.placement(&self.writers(), newest, &reserved))
     }
 
     pub(crate) async fn read(catalog: &Catalog<'_>) -> Result<Self, Error> {
-        let mut tips: Vec<Manifest> = Vec::new();
-        for end in [&u64::MAX].into_iter().chain(catalog.holds.iter().rev().take(HOLDS_MAX)) {
-            if tips.last().is_none_or(|later| later.number >= *end) {
-                tips.extend(catalog.readable_before(*end).await?);
+        let (mut tips, mut unread) =
+            (Vec::from_iter(catalog.readable_before(u64::MAX).await?), None);
+        for end in catalog.holds.iter().rev().take(HOLDS_MAX) {
+            if tips.last().is_some_and(|later| later.number >= *end) {
+                match catalog.readable_before(*end).await {
+                    Ok(tip) => tips.extend(tip),
+                    // An old manifest must not stop new backups.
+                    Err(error) => unread = Some(format!("an earlier writer is unknown: {error}")),
+                }
             }
         }
         tips.reverse();
         let last_hold = catalog.holds.last().copied().unwrap_or_default();
-        Ok(Self { tips, last_hold, held: catalog.numbers.range(..last_hold).count() })
+        Ok(Self { tips, last_hold, held: catalog.numbers.range(..last_hold).count(), unread })
     }
 
     pub(crate) fn has_second_writer(&self) -> bool {
-        has_second_writer(&Vec::from_iter(self.tips.iter().map(Manifest::provenance)))
+        has_second_writer(&self.writers())
+    }
+
+    pub(crate) fn unread(&self) -> Option<&str> {
+        self.unread.as_deref()
+    }
+
+    fn writers(&self) -> Vec<&Provenance> {
+        self.tips.iter().map(Manifest::provenance).collect()
     }
 
     /// A line for the last backup of each writer.
     pub(crate) fn describe_writers(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (at, tip) in self.tips.iter().enumerate() {
-            let (later, run) = (&self.tips[at + 1..], &tip.provenance().run);
-            if !run.is_empty() && later.iter().any(|it| it.provenance().run == *run) {
+            let later = &self.tips[at + 1..];
+            if later.iter().any(|it| it.provenance().shares_run(tip.provenance())) {
                 continue;
             }
             let Manifest { number, time, revision, .. } = tip;
@@ -123,44 +146,5 @@ impl Overview {
             }
         }
         lines
-    }
-}
-
-impl ProblemReason {
-    /// All reasons.
-    pub const ALL: [Self; 4] = [Self::Refused, Self::SecondWriter, Self::Hold, Self::PruneFailed];
-
-    /// The name in a [`BackupProblem`] and in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Refused => "refused",
-            Self::SecondWriter => "second_writer",
-            Self::Hold => "hold",
-            Self::PruneFailed => "prune_failed",
-        }
-    }
-
-    /// The problem with its command, for a target with these recipients.
-    pub fn problem(
-        self,
-        evidence: Vec<String>,
-        target: &str,
-        recipients: &[String],
-    ) -> BackupProblem {
-        let command = |verb| Vec::from(["backup", verb, target, "--new-cluster"].map(String::from));
-        let arguments = match self {
-            // A release alone would not last if the other writer's backup is the newest.
-            Self::Refused | Self::SecondWriter => {
-                let encryption = recipients.iter().map(|key| format!("--encrypt-to={key}"));
-                command("save").into_iter().chain(encryption).collect()
-            }
-            Self::Hold => command("prune"),
-            Self::PruneFailed => Vec::new(),
-        };
-        proto::message!(BackupProblem {
-            reason: self.name().to_owned(),
-            evidence: evidence,
-            arguments: arguments
-        })
     }
 }

@@ -58,7 +58,7 @@ pub struct Saved {
     pub backup: Manifest,
     /// Why this backup may not continue the one before it. It has a hold then.
     pub doubt: Option<&'static str>,
-    /// Why files that no backup needs were not removed.
+    /// Why holds, or files that no backup needs, were not removed.
     pub leftover: Option<Error>,
 }
 
@@ -137,11 +137,15 @@ pub async fn save(
     }
     let commit_identity = options.scheduled.map(|it| it.commit_identity);
     let saved = commit(store, (backup, staged), began, doubt, commit_identity).await?;
-    if options.allow_new_cluster {
-        let unreleased = |error| format!("the backup is saved, but the holds remain: {error}");
-        release(store).await.map_err(|error| Error::new(unreleased(error)))?;
+    let mut unreleased = None;
+    // Credentials that may only add objects can still give the target to a new cluster.
+    if options.allow_new_cluster
+        && let Err(error) = release(store).await
+    {
+        unreleased =
+            Some(Error::new(format!("the backup is saved, but the holds remain: {error}")));
     }
-    Ok(Saved { leftover: saved.leftover.or(abandoned), ..saved })
+    Ok(Saved { leftover: unreleased.or(saved.leftover).or(abandoned), ..saved })
 }
 
 impl BackupPlan {

@@ -73,9 +73,16 @@ impl Selection {
 
 impl Catalog<'_> {
     pub(crate) async fn select(&self, point: RestorePoint) -> Result<Selection, Error> {
-        let (number, overview) = (point.number(), Overview::read(self).await);
-        // A later manifest that cannot be read must not prevent the restore of an earlier one.
-        let overview = if number.is_some() { overview.unwrap_or_default() } else { overview? };
+        let (number, mut warnings) = (point.number(), Vec::new());
+        let overview = match Overview::read(self).await {
+            // A later manifest that cannot be read must not prevent the restore of an earlier one.
+            Err(error) if number.is_some() => {
+                warnings.push(format!("cannot check for a later corruption: {error}"));
+                Overview::default()
+            }
+            overview => overview?,
+        };
+        warnings.extend(overview.unread().filter(|_| number.is_none()).map(str::to_owned));
         if number.is_none() && overview.has_second_writer() {
             return Err(Error::new(format!(
                 "two clusters have saved to {}; select a backup by its number:\n  {}",
@@ -91,6 +98,7 @@ impl Catalog<'_> {
         };
         let missing = || Error::new(format!("{} has no {point}", self.store.describe("")));
         let mut selection = found.ok_or_else(missing)?;
+        selection.warnings.extend(warnings);
         if overview.tips().iter().any(|later| selection.backup.is_distrusted_by(later)) {
             selection.warnings.push(format!(
                 "backup {} is from a member that was later found corrupt, or was repaired",

@@ -100,6 +100,35 @@ pub enum BackupRefusal {
     Elsewhere,
 }
 
+/// Why backups or their retention need an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProblemReason {
+    /// The target has the backups of another cluster.
+    Refused,
+    /// Two clusters have taken turns.
+    SecondWriter,
+    /// Retention keeps the backups of an earlier history.
+    Hold,
+    /// Expired backups could not be deleted.
+    PruneFailed,
+}
+
+impl ProblemReason {
+    /// All reasons, the most urgent first.
+    pub const ALL: [Self; 4] = [Self::Refused, Self::SecondWriter, Self::Hold, Self::PruneFailed];
+
+    /// The name in RPCs and in metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Refused => "refused",
+            Self::SecondWriter => "second_writer",
+            Self::Hold => "hold",
+            Self::PruneFailed => "prune_failed",
+        }
+    }
+}
+
 impl BackupAttempt {
     /// Decides how the backup follows.
     #[must_use]
@@ -129,7 +158,7 @@ impl Provenance {
     #[must_use]
     pub fn continuity(&self, backup: &Self, index: u64, hashes: Continuity) -> Continuity {
         // Data only moves forward within one run.
-        let is_same_run = !self.run.is_empty() && self.run == backup.run;
+        let is_same_run = self.shares_run(backup);
         let is_same_timeline = self.timeline.compare(&backup.timeline) == TimelineRelation::Same;
         match hashes {
             _ if is_same_timeline && self.has_corruption_after(index) => Continuity::Unknown,
@@ -140,6 +169,19 @@ impl Provenance {
                 Continuity::Continues
             }
             hashes => hashes,
+        }
+    }
+
+    /// Where this cluster runs. `tips` are as for [`has_second_writer`]. `reserved` has the numbers
+    /// of the backups that were the newest when one of its machines chose the target for a restore.
+    #[must_use]
+    pub fn placement(&self, tips: &[&Self], newest: u64, reserved: &[u64]) -> Placement {
+        if reserved.contains(&newest) {
+            Placement::Chosen
+        } else if !reserved.is_empty() || tips.iter().any(|tip| self.shares_address(tip)) {
+            Placement::Known
+        } else {
+            Placement::Elsewhere
         }
     }
 
@@ -170,19 +212,31 @@ impl Provenance {
     pub fn shares_address(&self, other: &Self) -> bool {
         self.peer_urls.iter().any(|url| other.peer_urls.contains(url))
     }
+
+    /// Whether both come from one member, which has neither restarted nor got new data between.
+    #[must_use]
+    pub fn shares_run(&self, other: &Self) -> bool {
+        !self.run.is_empty() && self.run == other.run
+    }
 }
 
 /// Whether two clusters have taken turns in a target. `tips` are the last backup before each hold
 /// and the newest one, oldest first.
 ///
-/// A restore, a force and one rolled-back disk each replace a writer. But a timeline that returns,
-/// or that runs in two places, shows that the writer before it has not ended.
+/// A restore, a force and a rolled-back disk each replace a writer. But a timeline or a process
+/// that returns, or a timeline that runs in two places, shows that a writer has not ended.
 #[must_use]
 pub fn has_second_writer(tips: &[&Provenance]) -> bool {
     tips.iter().enumerate().any(|(at, earlier)| {
         tips[at + 1..].iter().enumerate().any(|(between, later)| {
             match later.timeline.compare(&earlier.timeline) {
-                TimelineRelation::Same => between > 0 || !later.shares_address(earlier),
+                TimelineRelation::Same => {
+                    let is_interrupted = |tip: &&Provenance| {
+                        later.shares_run(earlier) || tip.timeline.compare(&later.timeline).differs()
+                    };
+                    !later.shares_address(earlier)
+                        || tips[at + 1..][..between].iter().any(is_interrupted)
+                }
                 relation => relation == TimelineRelation::Ancestor,
             }
         })
@@ -251,11 +305,14 @@ mod tests {
     fn recoveries_are_no_second_writer() {
         let [original, copy] = [at("here", "a"), at("there", "a")];
         let [restored, again] = [at("there", "b,a@5+0"), at("here", "c,a@4+0")];
+        let [first, second, third] =
+            ["1", "2", "3"].map(|run| Provenance { run: run.into(), ..original.clone() });
         for (tips, expected) in [
             (&[&original, &original][..], false),
             (&[&original, &restored, &again], false),
             (&[&copy, &original], true),
-            (&[&original, &original, &original], true),
+            (&[&first, &second, &third], false),
+            (&[&first, &second, &first], true),
             (&[&restored, &original], true),
             (&[&restored, &again, &restored], true),
         ] {

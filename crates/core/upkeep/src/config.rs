@@ -54,7 +54,7 @@ pub struct SteeringConfig {
     pub replace_after: Option<Duration>,
     /// The healthy voter with the highest value leads.
     pub priority: i64,
-    /// Whether the member has a target for backups.
+    /// Whether the member starts with a target for backups. Its schedule reports later changes.
     pub saves_backups: bool,
 }
 

@@ -187,18 +187,22 @@ fn an_emptied_cluster_is_refused_until_an_operator_accepts_it() {
 }
 
 #[test]
-fn a_rolled_back_disk_prunes_only_its_own_backups() {
+fn a_disk_that_is_rolled_back_twice_prunes_only_its_own_backups() {
     let [target, _] = Target::plain_and_encrypted();
     let (mut cluster, etcdctl) = target.start(1);
     let member = &mut cluster.members[0];
     let old = member.data_dir.with_extension("old");
     member.kill();
     copy(&member.data_dir, &old);
+    for key in ["lost", "lost again"] {
+        member.start();
+        put_and_wait_for_backup(&etcdctl, key, &target.path);
+        member.kill();
+        copy(&old, &member.data_dir);
+    }
+    let earlier = target.held(&etcdctl).len();
     member.start();
-    put_and_wait_for_backup(&etcdctl, "lost", &target.path);
-    member.kill();
-    copy(&old, &member.data_dir);
-    member.start();
+    harness::until("it has placed a second hold", || target.held(&etcdctl).len() > earlier);
 
     Report::wait_for(&etcdctl, &[], &["backup-retention", "!backup-second-writer"]);
     let held = target.held(&etcdctl);
@@ -206,6 +210,29 @@ fn a_rolled_back_disk_prunes_only_its_own_backups() {
     harness::until("its first backup has expired", || !own.exists());
     assert_eq!(target.held(&etcdctl), held);
     assert_eq!(eventually(PATIENCE, "a restore", || target.keys(&etcdctl, &[])), "first");
+
+    // A held manifest that cannot be read stops neither backups nor restores.
+    let last_held = own.with_file_name(format!("backup-{:010}.json", held[held.len() - 1]));
+    fs::remove_file(&last_held).unwrap();
+    fs::create_dir(&last_held).unwrap();
+    etcdctl.run(&["put", "last", ""]);
+    let is_saved = || target.keys(&etcdctl, &[]).is_ok_and(|keys| keys == "first last");
+    harness::until("the key is saved", is_saved);
+    let report = Report::wait_for(&etcdctl, &[], &["backup-retention"]);
+    report.check_mentions("backup-retention", "an earlier writer is unknown");
+}
+
+#[test]
+fn doctor_reports_backups_that_cannot_be_deleted() {
+    let [target, _] = Target::plain_and_encrypted();
+    // Retention first tries to delete this name, and even root cannot unlink a directory.
+    let obstacle = Path::new(&target.path).join("backup-0000000000.hold");
+    fs::create_dir(&obstacle).unwrap();
+    let (_cluster, etcdctl) = target.start(1);
+    let report = Report::wait_for(&etcdctl, &[], &["backup-retention"]);
+    report.check_mentions("backup-retention", "could not remove");
+    fs::remove_dir(&obstacle).unwrap();
+    target.check_healthy(&etcdctl, "first");
 }
 
 #[test]

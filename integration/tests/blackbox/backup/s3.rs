@@ -191,6 +191,19 @@ fn credentials_that_may_not_delete_fail_before_the_chain_is_downloaded() {
 }
 
 #[test]
+fn a_new_cluster_saves_although_it_may_not_delete_a_hold() {
+    let mut site = Site::start();
+    let mut server = serve(&mut site);
+    site.save("first");
+    let hold = site.path(&format!("{LOCATION}/backup-0000000002.hold"));
+    fs::write(&hold, "").unwrap();
+    order(&mut server, "AccessDenied DELETE .*hold");
+    let saved = site.command("save --new-cluster").output().unwrap();
+    assert!(saved.status.success() && fs::exists(hold).unwrap(), "{saved:?}");
+    assert!(String::from_utf8_lossy(&saved.stderr).contains("the holds remain"), "{saved:?}");
+}
+
+#[test]
 fn the_machine_that_has_reserved_a_restore_continues_the_backups() {
     let mut site = Site::start();
     crate::timelines::wait_for_timeline(&mut site.cluster);

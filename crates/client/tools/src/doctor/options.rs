@@ -40,15 +40,15 @@ pub struct Backups {
     pub(super) timeline: Timeline,
     /// The flags with which `etcdctl backup save` reaches the target, and encrypts like before.
     pub save_flags: Vec<String>,
-    /// What blocks the target's retention.
-    pub problem: Option<BackupProblem>,
+    /// What blocks the target's retention, or why that is unknown.
+    pub problem: Result<Option<BackupProblem>, String>,
 }
 
 impl Backups {
     /// A target with the time of its newest backup, or with the reason why it has none.
     pub fn new(target: String, newest: Result<SystemTime, String>) -> Self {
         let (timeline, save_flags) = Default::default();
-        Self { target, newest, cluster_id: None, timeline, save_flags, problem: None }
+        Self { target, newest, cluster_id: None, timeline, save_flags, problem: Ok(None) }
     }
 
     /// Names the timeline of the newest backup.

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use proto::autopilotpb::BackupProblem;
+use recovery::succession::ProblemReason;
 
 use super::access::in_words;
 use super::member_states::{Member, MemberId, Survey};
@@ -44,9 +45,6 @@ impl BackupSchedule {
     }
 }
 
-/// The reasons in the metric `etcdd_backup_blocked`, the most urgent first.
-pub(super) const REASONS: [&str; 4] = ["refused", "second_writer", "hold", "prune_failed"];
-
 /// Asks the members whose metrics show a problem. Metrics need no login, so they have no details.
 pub(super) async fn problems(
     survey: &Survey,
@@ -56,12 +54,13 @@ pub(super) async fn problems(
 }
 
 /// Whether a member's metrics show a problem with this reason.
-pub(super) fn is_blocked(page: &Metrics, reason: &str) -> bool {
-    page.labeled("etcdd_backup_blocked", "reason", reason) > Some(0.0)
+pub(super) fn is_blocked(page: &Metrics, reason: ProblemReason) -> bool {
+    page.labeled("etcdd_backup_blocked", "reason", reason.name()) > Some(0.0)
 }
 
 async fn problems_of(member: &Member) -> Option<(MemberId, Result<Vec<BackupProblem>, String>)> {
-    member.metrics.as_ref().filter(|page| REASONS.iter().any(|it| is_blocked(page, it)))?;
+    let page = member.metrics.as_ref()?;
+    ProblemReason::ALL.into_iter().find(|reason| is_blocked(page, *reason))?;
     let facts = member.contact.as_ref()?.client.backup_facts(Default::default()).await;
     Some((member.id, facts.map(|facts| facts.problems).map_err(|error| in_words(&error))))
 }

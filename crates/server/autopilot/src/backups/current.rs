@@ -3,12 +3,12 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use backup::{Manifest, ProblemReason};
+use backup::Manifest;
 use config::BackupConfig;
 use metrics::Page;
 use parking_lot::Mutex;
 use recovery::TimelineRelation;
-use recovery::succession::{BackupAttempt, Continuity, Succession};
+use recovery::succession::{BackupAttempt, Continuity, ProblemReason, Succession};
 use services::Services;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;

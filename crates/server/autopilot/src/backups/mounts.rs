@@ -49,7 +49,7 @@ pub(super) fn check_remembered(pilot: &Pilot, config: &BackupConfig) -> Result<(
         return Ok(());
     }
     let mut save = vec!["backup".to_owned(), "save".to_owned(), config.target.clone()];
-    save.extend(config.recipients.iter().map(|key| format!("--encrypt-to={key}")));
+    save.extend(backup::encryption_flags(&config.recipients));
     Err(format!(
         "{} lacks the backups of this cluster, because {point} is not mounted; to use the \
          directory without that disk, run `{}`",

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use backup::ProblemReason;
 use host::Incident;
 use metrics::Page;
 use proto::autopilotpb::BackupProblem;
+use recovery::succession::ProblemReason;
 use tracing::warn;
 
 use crate::pilot::Pilot;

@@ -7,8 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backup::{BackupKind, Manifest, Overview, ProblemReason};
-use backup::{Retention, SaveOptions, ScheduledSave, Store};
+use backup::{BackupKind, Manifest, Overview, Retention, SaveOptions, ScheduledSave, Store};
 use client::Client;
 use config::BackupConfig;
 use futures_util::FutureExt;
@@ -16,6 +15,7 @@ use host::Incident;
 use jiff::Timestamp;
 use metrics::Page;
 use parking_lot::Mutex;
+use recovery::succession::ProblemReason;
 use services::Services;
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -290,7 +290,8 @@ impl Schedule {
 
     fn set_problem(&self, reason: ProblemReason, error: Option<&backup::Error>) {
         let BackupConfig { target, recipients, .. } = &self.config;
-        let problem = error.map(|it| reason.problem(vec![it.to_string()], target, recipients));
+        let problem =
+            error.map(|it| backup::problem(reason, vec![it.to_string()], (target, recipients)));
         problems::set(&self.pilot, &[reason], problem);
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use recovery::retention::{ChainAge, expired_backups};
-use recovery::succession::{BackupAttempt, Continuity, Placement, Provenance, Succession};
+use recovery::succession::{BackupAttempt, Continuity, Provenance, Succession};
 
 use super::{Backup, DisasterRun, PRODUCTION};
 use crate::violation::{Violation, ensure};
@@ -98,18 +98,13 @@ impl DisasterRun<'_> {
             false => Continuity::Differs,
         };
         let (cluster, saved) = (&next.provenance, &newest.provenance);
-        let is_reserved = self.reservations.iter().any(|(machine, _)| self.runs_on(at, *machine));
-        let placement = if self.reservations.contains(&(at, newest.number)) {
-            Placement::Chosen
-        } else if is_reserved || self.tips().any(|tip| cluster.shares_address(&tip.provenance)) {
-            Placement::Known
-        } else {
-            Placement::Elsewhere
-        };
+        let reserved = self.reservations.iter().filter(|(machine, _)| self.runs_on(at, *machine));
+        let reserved = Vec::from_iter(reserved.map(|(_, number)| *number));
+        let tips = Vec::from_iter(self.tips().map(|tip| &tip.provenance));
         let attempt = BackupAttempt {
             relation: cluster.timeline.compare(&saved.timeline),
             is_foreign: self.disk(at).ledger.is_foreign(saved.identity),
-            placement,
+            placement: cluster.placement(&tips, newest.number, &reserved),
             data: cluster.continuity(saved, newest.state.len() as u64, hashes),
         };
         attempt.decide()

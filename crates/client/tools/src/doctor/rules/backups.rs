@@ -1,6 +1,7 @@
 //! Scheduled backups, and the target that `--backup` names.
 
 use proto::autopilotpb::BackupProblem;
+use recovery::succession::ProblemReason;
 
 use super::words::{counted, shell_word, span};
 use crate::doctor::access::unix_ms;
@@ -8,7 +9,7 @@ use crate::doctor::evidence::Evidence;
 use crate::doctor::member_states::Survey;
 use crate::doctor::options::{Backups, DoctorOptions, Thresholds};
 use crate::doctor::report::{Check, Finding, Report, Severity};
-use crate::doctor::schedule::{BackupSchedule, REASONS, is_blocked};
+use crate::doctor::schedule::{BackupSchedule, is_blocked};
 use crate::inspect::escape;
 
 /// After so many seconds, each member that shares the target has seen its first backup.
@@ -29,37 +30,38 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
             report.skip(format!("the backup problems of {member}"), why);
         }
     }
-    let of_target = options.backups.iter().flat_map(|backups| &backups.problem);
+    let of_target = options.backups.iter().flat_map(|backups| backups.problem.iter().flatten());
     let of_members = evidence.backup_problems.iter().flat_map(|(_, it)| it.iter().flatten());
-    for reason in REASONS {
-        let details = of_members.clone().chain(of_target.clone()).find(|it| it.reason == reason);
+    for reason in ProblemReason::ALL {
+        let mut known = of_members.clone().chain(of_target.clone());
+        let details = known.find(|it| it.reason == reason.name());
         if details.is_some() || now.measured().any(|(_, page)| is_blocked(page, reason)) {
             report.findings.push(blocked(reason, details));
         }
     }
 }
 
-fn blocked(reason: &str, details: Option<&BackupProblem>) -> Finding {
+fn blocked(reason: ProblemReason, details: Option<&BackupProblem>) -> Finding {
     let (id, summary, advice) = match reason {
-        "refused" => (
+        ProblemReason::Refused => (
             Check::BackupRefused,
             "the backup target refuses this cluster",
             "give a drill or a copy a target of its own; run the command only if this cluster \
              replaces the saved one, whose backups then expire",
         ),
-        "second_writer" => (
+        ProblemReason::SecondWriter => (
             Check::BackupSecondWriter,
             "two writers save to the backup target",
             "stop the other cluster, or give it a target of its own; then run the command against \
              the cluster that you keep",
         ),
-        "hold" => (
+        ProblemReason::Hold => (
             Check::BackupRetention,
             "retention holds the backups of an earlier history",
             "if no copy of this cluster saves there, and you need none of the lost writes, let \
              these backups expire",
         ),
-        _ => (
+        ProblemReason::PruneFailed => (
             Check::BackupRetention,
             "expired backups cannot be deleted",
             "let the members delete in the target; they retry at least once a day",
@@ -140,6 +142,10 @@ fn backup(evidence: &Evidence, backups: &Backups, thresholds: &Thresholds, repor
     let (now, target) = (&evidence.now, escape(backups.target.as_bytes()));
     if let Err(why) = &evidence.timeline {
         report.skip("the timeline of the backups", why);
+    }
+    // A target without any readable backup is a finding.
+    if let (Ok(_), Err(why)) = (&backups.newest, &backups.problem) {
+        report.skip("the holds of the backups", why);
     }
     let is_foreign = backups.cluster_id.as_ref().is_some_and(|id| *id != now.cluster_id);
     let is_forked = evidence.timeline.iter().any(|own| own.compare(&backups.timeline).differs());
