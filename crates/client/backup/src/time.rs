@@ -25,10 +25,11 @@ impl PastTime {
         if text.starts_with(['-', '+']) || text.parse::<f64>().is_ok() {
             return Err(FORMS);
         }
-        if let Ok(period) = go::parse_period(text.strip_suffix(" ago").unwrap_or(&text)) {
+        let period = if text == "now" { "0s" } else { text.strip_suffix(" ago").unwrap_or(&text) };
+        if let Ok(period) = go::parse_period(period) {
             return Ok(Self::Ago(period.as_secs().cast_signed()));
         }
-        if let Some(time) = parse_complete(&text) {
+        if let Some(time) = parse_complete(&text).or_else(|| parse_printed(&text, now)) {
             return Ok(Self::At(time));
         }
         let (local, zone) = split_zone(&text, now)?;
@@ -55,10 +56,13 @@ impl PastTime {
         let on = |now: Timestamp| {
             Self::parse(text, &now.to_zoned(TimeZone::UTC)).map(|it| it.resolve(now))
         };
-        on(Timestamp::UNIX_EPOCH) != on(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(24))
+        on(Timestamp::UNIX_EPOCH)
+            != on(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(400 * 24))
     }
 
-    fn resolve(self, now: Timestamp) -> Timestamp {
+    /// The time that it means at this one.
+    #[must_use]
+    pub fn resolve(self, now: Timestamp) -> Timestamp {
         match self {
             Self::Ago(seconds) => now - SignedDuration::from_secs(seconds),
             Self::At(time) => time,
@@ -66,13 +70,29 @@ impl PastTime {
     }
 }
 
-/// Parses RFC 3339, RFC 2822, `@SECONDS`, and the output of `date --utc`.
+/// Parses RFC 3339, RFC 2822 and `@SECONDS`.
 fn parse_complete(text: &str) -> Option<Timestamp> {
-    let of_date = || Offset::UTC.to_timestamp(DateTime::strptime("%a %b %e %T UTC %Y", text)?);
     (text.parse().ok())
         .or_else(|| Some(rfc2822::parse(text).ok()?.timestamp()))
         .or_else(|| Timestamp::from_second(text.strip_prefix('@')?.parse().ok()?).ok())
-        .or_else(|| of_date().ok())
+}
+
+/// Parses the output of `date` and `systemctl`. An abbreviation such as `CST` names several zones,
+/// so it must be `UTC` or that of the local zone.
+fn parse_printed(text: &str, now: &Zoned) -> Option<Timestamp> {
+    let words = Vec::from_iter(text.split_whitespace());
+    let (format, local, name) = match words[..] {
+        [_, month, day, clock, name, year] => {
+            ("%b %e %T %Y", [month, day, clock, year].join(" "), name)
+        }
+        [_, day, clock, name] => ("%F %T", [day, clock].join(" "), name),
+        _ => return None,
+    };
+    let local = DateTime::strptime(format, local).ok()?;
+    let zone = if name == "UTC" { &TimeZone::UTC } else { now.time_zone() };
+    let times = zone.to_ambiguous_timestamp(local);
+    let mut times = [times.earlier(), times.later()].into_iter().flatten();
+    times.find(|time| zone.to_offset_info(*time).abbreviation() == name)
 }
 
 /// Splits off a final `[Europe/Berlin]`, `+01:00`, Go's `+0100 CET`, `UTC` or `Z`.
@@ -95,12 +115,17 @@ fn split_zone<'a>(text: &'a str, now: &Zoned) -> Result<(&'a str, TimeZone), &'s
 
 /// Parses a day, a time of day, or both.
 fn parse_local(text: &str, today: Date) -> Option<DateTime> {
-    let text = text.to_lowercase();
+    let text = text.to_lowercase().replace('/', "-");
     let (day, clock) = if let Some(clock) = text.strip_prefix("yesterday ") {
         (today.yesterday().ok()?, clock)
     } else if text.get(4..5) == Some("-") {
         let (day, clock) = text.split_once([' ', 't']).unwrap_or((&text, "0:00"));
         (Date::strptime("%Y-%m-%d", day).ok()?, clock)
+    } else if let Ok(logged) = DateTime::strptime("%Y %b %e %T", format!("{} {text}", today.year()))
+    {
+        // The journal prints no year.
+        let year = today.year() - i16::from(logged.date() > today);
+        return logged.with().year(year).build().ok();
     } else {
         (today, text.strip_prefix("today ").unwrap_or(&text))
     };
@@ -129,13 +154,16 @@ mod tests {
             10:05+02:00|8:05Z|8:05 UTC|2026-01-31 9:05|2026-01-31T08:05:00.000Z,|\
             2026-01-31T09:05:00.000000+0100|2026-01-31 08:05:00 UTC|2026-01-31 03:05:00 -0500|\
             2026-01-31 09:05:00 +0100 CET|2026-01-31T08:05[UTC]|Sat, 31 Jan 2026 09:05:00 +0100|\
-            Sat Jan 31 08:05:00 UTC 2026|@1769846700";
+            Sat Jan 31 08:05:00 UTC 2026|@1769846700|Sat Jan 31 09:05:00 CET 2026|\
+            Sat 2026-01-31 09:05:00 CET|Jan 31 09:05:00|2026/01/31 09:05:00";
         texts.split('|').for_each(|text| assert_eq!(parse(text), Ok(MORNING), "{text}"));
         for (text, later_ms) in [
             ("yesterday 9:05pm", -12 * 3_600_000),
             ("2026-01-31", -(9 * 60 + 5) * 60_000),
             ("1 week 10 minutes ago", -7 * 86_400_000),
             ("9:05:00.681", 681),
+            ("now", 600_000),
+            ("Dec 31 09:05:00", -31 * 86_400_000),
         ] {
             assert_eq!(parse(text), Ok(MORNING + SignedDuration::from_millis(later_ms)), "{text}");
         }
@@ -144,7 +172,7 @@ mod tests {
     #[test]
     fn only_a_time_with_a_date_may_be_in_the_future() {
         let now = MORNING.to_zoned(TimeZone::UTC);
-        let texts = ["10m", "23:50", "yesterday 23:50", "2999-01-01 23:50"];
+        let texts = ["10m", "23:50", "Jan 30 23:50:00", "2999-01-01 23:50"];
         assert_eq!(texts.map(PastTime::is_relative), [true, true, true, false]);
         assert_eq!(
             texts.map(|it| PastTime::parse_past(it, &now).is_ok()),
@@ -154,7 +182,8 @@ mod tests {
 
     #[test]
     fn nothing_is_guessed() {
-        let texts = "|0|1200|-10m|1 month|25:00|13:00+99|13:00 EST|2026-02-30|yesterday|é-é:";
+        let texts = "|0|1200|-10m|1 month|25:00|13:00+99|13:00 EST|Sat Jan 31 09:05:00 EST 2026|\
+            2026-02-30|yesterday|é-é:";
         texts.split('|').for_each(|text| assert_eq!(parse(text), Err(FORMS), "{text}"));
         for text in ["2025-10-26 02:30", "2025-03-30 02:30"] {
             assert!(parse(text).is_err_and(|why| why.contains("add an offset")), "{text}");
