@@ -112,12 +112,14 @@ pub(crate) fn list(call: &Call) -> Result<(), Failure> {
     let store = only_store(call, "list")?;
     let (mut outcome, backups) = (Ok(()), run(call, backup::list(&store))?);
     let overview = call.wait(backup::overview(&store))?.unwrap_or_else(|error| {
-        eprintln!("Warning: holds and corrupt members are not shown: {error}");
+        eprintln!("Warning: holds are not shown: {error}");
         Overview::default()
     });
-    for backup in backups {
+    let mut witnesses = Vec::from_iter(backups.iter().flatten());
+    witnesses.dedup_by_key(|it| (it.timeline().id, it.provenance().corruptions.clone()));
+    for backup in &backups {
         match backup {
-            Ok(backup) => show_listed(call, &backup, &overview)?,
+            Ok(backup) => show_listed(call, backup, &overview, &witnesses)?,
             Err(error) => {
                 eprintln!("Error: {error}");
                 outcome = Err(Failure::silent(Exit::Error));
@@ -217,8 +219,14 @@ fn warn_about_holds(call: &Call, overview: &Overview) -> Result<(), Failure> {
     Ok(())
 }
 
-fn show_listed(call: &Call, backup: &Manifest, overview: &Overview) -> Result<(), Failure> {
-    let is_suspect = overview.tips().iter().any(|later| backup.is_distrusted_by(later));
+/// `witnesses` has a backup for each list of corruptions.
+fn show_listed(
+    call: &Call,
+    backup: &Manifest,
+    overview: &Overview,
+    witnesses: &[&Manifest],
+) -> Result<(), Failure> {
+    let is_suspect = witnesses.iter().any(|later| backup.is_distrusted_by(later));
     let (mut simple, mut json) = (describe(backup), backup.to_json());
     for (applies, words, field) in [
         (overview.is_held(backup), "held", "held"),

@@ -105,6 +105,7 @@ fn backups(call: &Call) -> Result<Backups, Failure> {
     };
     let overview = call.wait(backup::overview(&store))?.map_err(|error| error.to_string());
     let newest = overview.iter().flat_map(backup::Overview::newest);
+    backups.revision = newest.clone().map(|newest| newest.revision).fold(0, i64::max);
     let encryption = newest.flat_map(|newest| backup::encryption_flags(newest.recipients()));
     backups.save_flags = encryption.chain(given_s3_flags(call)).collect();
     backups.problem = overview.map(|overview| problem(call, target, &overview));

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use backup::{PastTime, RestorePoint, Store};
+use backup::{PastTime, RestorePoint, Selection, Store};
 use client::Client;
 use futures_util::future::join_all;
 use jiff::tz::TimeZone;
@@ -14,6 +14,7 @@ use crate::call::Call;
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType};
 use crate::global::Settings;
+use crate::offline::open_backup;
 
 pub(crate) const TIME: Flag =
     Flag::new("time", FlagType::String, "like --rev, by time: 10m (ago), 15:04 or a timestamp");
@@ -57,7 +58,15 @@ pub(crate) fn open(
     };
     let revision = match (time, offline.backups()?) {
         (None, _) => revision,
-        (Some(time), Some(store)) => time.in_backups(call, &store, None, None)?.report()?,
+        (Some(time), Some(store)) => match time.in_earlier_history(call, &store)? {
+            Some(chosen) => {
+                let (revision, number) = (chosen.revision, chosen.backup.number);
+                chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+                eprintln!("Using revision {revision} of backup {number}");
+                return Ok((open_backup(call.runtime()?, &store, chosen.point())?, revision));
+            }
+            None => time.in_backups(call, &store, None, None)?.report()?,
+        },
         (Some(time), None) => return Err(time.unsupported(&offline.name())),
     };
     Ok((offline.open(call.runtime()?, revision)?, revision))
@@ -142,6 +151,17 @@ impl TimeFlag {
             *revision = selection.revision.max(*revision);
         }
         Ok(lookup)
+    }
+
+    /// What a restore selects, if that is not in the newest history of the backups.
+    pub(crate) fn in_earlier_history(
+        self,
+        call: &Call,
+        store: &Store,
+    ) -> Result<Option<Selection>, Failure> {
+        let point = RestorePoint::Time(self.time.resolve(Timestamp::now()), None);
+        // If it fails, the lookup in the newest history finds the time, or says why it cannot.
+        Ok(call.wait(backup::select(store, point))?.ok().filter(|it| it.is_of_earlier_history))
     }
 
     fn in_map(self, map: &TimeMap, now: i64) -> TimeLookup {

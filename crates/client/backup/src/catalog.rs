@@ -7,7 +7,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use crate::bucket::Listed;
 use crate::error::{Error, ReadFailure};
 use crate::manifest::{DecodeError, Manifest};
-use crate::names::{manifest_name, number_of_data, split_attempt, split_number};
+use crate::names::{hold_name, manifest_name, number_of_data, split_attempt, split_number};
 use crate::store::Store;
 
 /// Manifests that are requested at once. This hides most of the latency of a bucket.
@@ -99,6 +99,11 @@ impl<'a> Catalog<'a> {
 
     pub(crate) fn is_held_at(&self, number: u64) -> bool {
         self.holds.contains(&number)
+    }
+
+    /// Whether a hold [follows a copy](crate::commit::Hold::follows_copy).
+    pub(crate) fn has_hold_after_copy(&self) -> bool {
+        self.holds.iter().any(|number| self.sizes.get(&hold_name(*number)) > Some(&0))
     }
 
     /// Whether a hold has kept this backup, and retention has deleted the next ones.

@@ -7,6 +7,7 @@
 
 use std::time::{Duration, Instant};
 
+use recovery::succession::BackupIdentity;
 use tokio::time::sleep;
 
 use crate::catalog::Catalog;
@@ -25,18 +26,32 @@ const CLAIM_AGE_MAX_S: i64 = 20 * 60;
 const POLLS_MAX: usize = 120;
 const POLL: Duration = Duration::from_millis(250);
 
-/// Stores a backup, and adds the time since `began` to its clock. [`Saved`] describes `doubt`.
+/// The content of a hold that [follows a copy](Hold::follows_copy). Other holds are empty.
+const FOLLOWS_COPY: &str = "a cluster at other addresses has saved the backup before this one\n";
+
+/// Why retention must keep the backups before a new one.
+#[derive(Clone, Copy)]
+pub(crate) struct Hold {
+    /// As [`Saved::doubt`].
+    pub(crate) doubt: &'static str,
+    /// Whether the writer before it has the same timeline and other addresses. That is a second
+    /// writer, even if they have not taken turns yet.
+    pub(crate) follows_copy: bool,
+}
+
+/// Stores a backup, and adds the time since `began` to its clock.
 pub(crate) async fn commit(
     store: &Store,
     (mut backup, data): (Manifest, PendingFile),
     began: Instant,
-    doubt: Option<&'static str>,
+    hold: Option<Hold>,
     commit_identity: Option<CommitIdentity<'_>>,
 ) -> Result<Saved, Error> {
     store.put(&backup, data).await?;
     if let Some(commit_identity) = commit_identity {
         let inherited = backup.provenance().identity;
-        backup.extension.provenance.identity = commit_identity().await.or(inherited);
+        backup.extension.provenance.identity =
+            commit_identity().await.map(BackupIdentity::Committed).or(inherited);
     }
     // Saving a large store can take most of the time. If that did not count, nothing would expire.
     let clock = backup.clock().after(began.elapsed());
@@ -44,8 +59,9 @@ pub(crate) async fn commit(
         if backup.kind == BackupKind::Changes { clock } else { clock.in_new_chain() };
     let publish = async {
         let catalog = acquire(store, &backup).await?;
-        if doubt.is_some() && !catalog.is_held_at(backup.number) {
-            store.create(&hold_name(backup.number), Vec::new()).await?;
+        if let Some(hold) = hold.filter(|_| !catalog.is_held_at(backup.number)) {
+            let content = if hold.follows_copy { FOLLOWS_COPY } else { "" };
+            store.create(&hold_name(backup.number), content.into()).await?;
         }
         store.create(&manifest_name(backup.number), backup.encode()).await?;
         Ok::<_, Error>(catalog)
@@ -54,7 +70,7 @@ pub(crate) async fn commit(
         Ok(catalog) => {
             // A key that may only add objects can save backups too.
             let leftover = remove_attempts(store, &catalog, &backup).await.err();
-            Ok(Saved { backup, doubt, leftover })
+            Ok(Saved { backup, doubt: hold.map(|hold| hold.doubt), leftover })
         }
         Err(error) => Err(match withdraw(store, &backup).await {
             Ok(()) => error,

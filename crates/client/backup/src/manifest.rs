@@ -70,6 +70,16 @@ pub(crate) struct Extension {
     /// Why the backup is a full one, if earlier releases have no [`BackupKind`] for that.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) reason: String,
+    /// Is set if a command has saved the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) manual: Option<ManualSave>,
+}
+
+/// What a manual backup passes on, so that a schedule needs only the newest manifest.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct ManualSave {
+    /// The Unix time of the last scheduled backup of its history.
+    pub(crate) scheduled_ms: Option<i64>,
 }
 
 /// Why the content of a file is no manifest.
@@ -200,6 +210,13 @@ impl Manifest {
     /// Where the backup comes from.
     pub fn provenance(&self) -> &Provenance {
         &self.extension.provenance
+    }
+
+    /// The time of the last scheduled backup of this history, up to this one. Release 0.1.4 does
+    /// not mark manual backups.
+    pub fn scheduled_time(&self) -> Option<Timestamp> {
+        let Some(manual) = self.extension.manual else { return Some(self.time) };
+        Timestamp::from_millisecond(manual.scheduled_ms?).ok()
     }
 
     /// Whether a later backup records that this one's member was found corrupt, or was repaired.

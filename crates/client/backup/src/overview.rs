@@ -20,8 +20,10 @@ pub struct Overview {
     last_hold: u64,
     /// The number of backups before it.
     held: usize,
+    /// Whether two clusters have saved there.
+    pub(crate) has_second_writer: bool,
     /// Why a writer may be missing from the tips.
-    unread: Option<String>,
+    pub(crate) unread: Option<String>,
 }
 
 /// Reads the ends of the histories in a store.
@@ -59,7 +61,7 @@ impl Overview {
         self.tips.last()
     }
 
-    /// The last backup of each history, oldest first.
+    /// The last backup before each hold, and the newest one, oldest first.
     pub fn tips(&self) -> &[Manifest] {
         &self.tips
     }
@@ -73,7 +75,7 @@ impl Overview {
     pub fn problem(&self, target: &str, recipients: &[String]) -> Option<BackupProblem> {
         let reason = match self.held {
             0 => return None,
-            _ if self.has_second_writer() => ProblemReason::SecondWriter,
+            _ if self.has_second_writer => ProblemReason::SecondWriter,
             _ => ProblemReason::Hold,
         };
         let mut evidence = self.describe_writers();
@@ -89,7 +91,7 @@ impl Overview {
     pub async fn placement(&self, store: &Store, cluster: &Provenance) -> Result<Placement, Error> {
         let reserved = store.reservations_of(&cluster.peer_urls).await?;
         let newest = self.newest().map_or(0, |newest| newest.number);
-        Ok(cluster.placement(&self.writers(), newest, &reserved))
+        Ok(cluster.placement(&writers(&self.tips), newest, &reserved))
     }
 
     pub(crate) async fn read(catalog: &Catalog<'_>) -> Result<Self, Error> {
@@ -106,19 +108,9 @@ impl Overview {
         }
         tips.reverse();
         let last_hold = catalog.holds.last().copied().unwrap_or_default();
-        Ok(Self { tips, last_hold, held: catalog.numbers.range(..last_hold).count(), unread })
-    }
-
-    pub(crate) fn has_second_writer(&self) -> bool {
-        has_second_writer(&self.writers())
-    }
-
-    pub(crate) fn unread(&self) -> Option<&str> {
-        self.unread.as_deref()
-    }
-
-    fn writers(&self) -> Vec<&Provenance> {
-        self.tips.iter().map(Manifest::provenance).collect()
+        let held = catalog.numbers.range(..last_hold).count();
+        let has_second_writer = catalog.has_hold_after_copy() || has_second_writer(&writers(&tips));
+        Ok(Self { tips, last_hold, held, has_second_writer, unread })
     }
 
     /// A line for the last backup of each writer.
@@ -136,15 +128,21 @@ impl Overview {
             };
             let writer = writer.escape_debug();
             lines.push(format!("backup {number}: {time:.3}, revision {revision}, from {writer}"));
-            let newest = later.last().map(Manifest::timeline);
-            let fork = newest.filter(|newest| newest.compare(tip.timeline()).is_fork());
-            let lost = fork.map_or(0, |fork| tip.timeline().writes_since_fork(fork, *revision));
-            if lost > 0 {
-                lines.push(format!(
-                    "backup {number} is ahead, with writes that the newest lacks: {lost}"
-                ));
-            }
+            lines.extend(self.lead_of(tip));
         }
         lines
     }
+
+    /// Says how many writes of a backup the newest one lacks, if it is of another timeline.
+    pub(crate) fn lead_of(&self, tip: &Manifest) -> Option<String> {
+        let fork = self.newest()?.timeline();
+        let lost = tip.timeline().writes_since_fork(fork, tip.revision);
+        (fork.compare(tip.timeline()).is_fork() && lost > 0).then(|| {
+            format!("backup {} is ahead, with writes that the newest lacks: {lost}", tip.number)
+        })
+    }
+}
+
+fn writers(tips: &[Manifest]) -> Vec<&Provenance> {
+    tips.iter().map(Manifest::provenance).collect()
 }

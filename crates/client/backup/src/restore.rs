@@ -99,7 +99,7 @@ pub(crate) async fn merge(
 ) -> Result<Restored, Error> {
     let RestoreOptions { point, lease_ttl_s, progress, .. } = options;
     let catalog = Catalog::read(store).await?;
-    let Selection { backup, revision, warnings } = catalog.select(point).await?;
+    let Selection { backup, revision, warnings, .. } = catalog.select(point).await?;
     let chain = catalog.chain(backup.clone()).await?;
     progress(1, chain.len());
     let snapshot = store.open(&chain[0]).await?;

@@ -10,10 +10,10 @@ use recovery::TimelineRelation;
 use recovery::succession::{BackupAttempt, BackupRefusal, Continuity, Placement, Succession};
 
 use crate::catalog::Catalog;
-use crate::commit::commit;
+use crate::commit::{Hold, commit};
 use crate::database;
 use crate::error::Error;
-use crate::manifest::{BackupKind, Chain, Encryption, Extension, Manifest};
+use crate::manifest::{BackupKind, Chain, Encryption, Extension, Manifest, ManualSave};
 use crate::names::{hold_name, new_data_name};
 use crate::overview::Overview;
 use crate::pending::PendingFile;
@@ -65,8 +65,7 @@ pub struct Saved {
 /// What a new backup is to the earlier ones.
 struct BackupPlan {
     kind: BackupKind,
-    /// As [`Saved::doubt`].
-    doubt: Option<&'static str>,
+    hold: Option<Hold>,
     extension: Extension,
 }
 
@@ -103,12 +102,12 @@ pub async fn save(
         Some(_) => catalog.readable_before(u64::MAX).await?,
         None => catalog.newest().await?,
     };
-    let BackupPlan { mut kind, doubt, mut extension } = match &previous {
+    let BackupPlan { mut kind, hold, mut extension } = match &previous {
         Some(previous) => {
             check_not_exposed(store, previous)?;
             Predecessor { store, catalog: &catalog, source, options, previous }.plan().await?
         }
-        None => BackupPlan::new(source, BackupKind::First),
+        None => BackupPlan::new(source, options, BackupKind::First),
     };
     let changes = match previous.as_ref().filter(|_| kind == BackupKind::Changes) {
         Some(previous) => source.changes(data, previous).await?,
@@ -136,7 +135,7 @@ pub async fn save(
         renumber(store, source, options, &mut backup).await?;
     }
     let commit_identity = options.scheduled.map(|it| it.commit_identity);
-    let saved = commit(store, (backup, staged), began, doubt, commit_identity).await?;
+    let saved = commit(store, (backup, staged), began, hold, commit_identity).await?;
     let mut unreleased = None;
     // Credentials that may only add objects can still give the target to a new cluster.
     if options.allow_new_cluster
@@ -149,9 +148,11 @@ pub async fn save(
 }
 
 impl BackupPlan {
-    fn new(source: &Source, kind: BackupKind) -> Self {
-        let extension = Extension { provenance: source.provenance.clone(), ..Extension::default() };
-        Self { kind, doubt: None, extension }
+    fn new(source: &Source, options: SaveOptions<'_>, kind: BackupKind) -> Self {
+        let manual = options.scheduled.is_none().then(ManualSave::default);
+        let extension =
+            Extension { provenance: source.provenance.clone(), manual, ..Extension::default() };
+        Self { kind, hold: None, extension }
     }
 }
 
@@ -162,7 +163,7 @@ impl Predecessor<'_> {
         let kind =
             if self.is_broken().await? { BackupKind::ChainIncomplete } else { self.next_kind() };
         let attempt = self.attempt(kind).await?;
-        let mut plan = BackupPlan::new(source, BackupKind::NewHistory);
+        let mut plan = BackupPlan::new(source, options, BackupKind::NewHistory);
         match attempt.decide() {
             Succession::Continue => plan.kind = kind,
             Succession::NewChain if kind != BackupKind::Changes => plan.kind = kind,
@@ -174,19 +175,27 @@ impl Predecessor<'_> {
             }
             _ if options.allow_new_cluster => {}
             Succession::Hold if attempt.relation.differs() => {
-                plan.doubt = Some("the backup before it is of another timeline");
+                let doubt = "the backup before it is of another timeline";
+                plan.hold = Some(Hold { doubt, follows_copy: false });
             }
             Succession::Hold => {
                 let doubt = match attempt.is_foreign {
                     true => "another writer has saved the backup before it",
-                    false => "its data contradicts the backup before it",
+                    false => "its data may not continue the backup before it",
                 };
-                (plan.doubt, plan.extension.reason) = (Some(doubt), doubt.to_owned());
+                let follows_copy =
+                    attempt.is_foreign && !source.provenance.shares_address(previous.provenance());
+                plan.hold = Some(Hold { doubt, follows_copy });
+                doubt.clone_into(&mut plan.extension.reason);
             }
             Succession::Refuse(why) => return Err(self.refuse(attempt, why).await),
         }
-        if plan.kind != BackupKind::NewHistory && attempt.relation == TimelineRelation::Same {
-            plan.extension.provenance.identity = previous.provenance().identity;
+        let identity = previous.provenance().identity.filter(|_| !attempt.relation.differs());
+        plan.extension.provenance.identity = identity.map(|it| it.repeated(&source.ledger));
+        if let Some(manual) = &mut plan.extension.manual
+            && plan.kind != BackupKind::NewHistory
+        {
+            manual.scheduled_ms = previous.scheduled_time().map(Timestamp::as_millisecond);
         }
         let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == previous.number);
         plan.extension.clock = previous.clock().after(waited.unwrap_or_default().1);
@@ -198,7 +207,7 @@ impl Predecessor<'_> {
         let Self { store, catalog, source, previous, .. } = *self;
         let mut attempt = BackupAttempt {
             relation: source.provenance.timeline.compare(previous.timeline()),
-            is_foreign: source.ledger.is_foreign(previous.provenance().identity),
+            is_foreign: previous.provenance().is_foreign_to(&source.ledger),
             placement: Placement::Elsewhere,
             data: Continuity::Differs,
         };
@@ -290,7 +299,8 @@ async fn renumber(
     if options.allow_new_cluster
         || newest.timeline().compare(backup.timeline()).differs()
         || source.provenance.may_be_copy_of(newest.provenance())
-        || source.current_ledger().await?.is_foreign(newest.provenance().identity)
+        || options.scheduled.is_some() && newest.extension.manual.is_some()
+        || newest.provenance().is_foreign_to(&source.current_ledger().await?)
     {
         let number = catalog.next_number();
         (backup.number, backup.chain.first) = (number, number);

@@ -42,6 +42,8 @@ pub struct Selection {
     pub revision: i64,
     /// Why the result may not be what the user wants.
     pub warnings: Vec<String>,
+    /// Whether a time has selected it, and a later backup starts another history.
+    pub is_of_earlier_history: bool,
 }
 
 /// Finds the backup and the revision of a point.
@@ -67,23 +69,23 @@ impl Selection {
     }
 
     fn whole(backup: Manifest) -> Self {
-        Self { revision: backup.revision, backup, warnings: Vec::new() }
+        Self {
+            revision: backup.revision,
+            backup,
+            warnings: Vec::new(),
+            is_of_earlier_history: false,
+        }
     }
 }
 
 impl Catalog<'_> {
     pub(crate) async fn select(&self, point: RestorePoint) -> Result<Selection, Error> {
-        let (number, mut warnings) = (point.number(), Vec::new());
-        let overview = match Overview::read(self).await {
-            // A later manifest that cannot be read must not prevent the restore of an earlier one.
-            Err(error) if number.is_some() => {
-                warnings.push(format!("cannot check for a later corruption: {error}"));
-                Overview::default()
-            }
-            overview => overview?,
+        // A number names its writer, and must work although a later manifest cannot be read.
+        let overview = match point.number() {
+            Some(_) => Overview::default(),
+            None => Overview::read(self).await?,
         };
-        warnings.extend(overview.unread().filter(|_| number.is_none()).map(str::to_owned));
-        if number.is_none() && overview.has_second_writer() {
+        if overview.has_second_writer {
             return Err(Error::new(format!(
                 "two clusters have saved to {}; select a backup by its number:\n  {}",
                 self.store.describe(""),
@@ -98,14 +100,33 @@ impl Catalog<'_> {
         };
         let missing = || Error::new(format!("{} has no {point}", self.store.describe("")));
         let mut selection = found.ok_or_else(missing)?;
-        selection.warnings.extend(warnings);
-        if overview.tips().iter().any(|later| selection.backup.is_distrusted_by(later)) {
-            selection.warnings.push(format!(
-                "backup {} is from a member that was later found corrupt, or was repaired",
-                selection.backup.number
-            ));
+        if matches!(point, RestorePoint::Newest) {
+            let earlier = overview.tips().iter().rev().nth(1);
+            selection.warnings.extend(earlier.and_then(|tip| overview.lead_of(tip)));
         }
+        selection.warnings.extend(overview.unread);
+        selection.warnings.extend(self.suspicion(&selection.backup).await);
         Ok(selection)
+    }
+
+    /// A warning if a later backup records that this one's member was corrupt.
+    async fn suspicion(&self, backup: &Manifest) -> Option<String> {
+        let later = self.numbers.range(backup.number + 1..).rev().copied();
+        let mut later = self.each(later.filter(|_| backup.provenance().member != 0));
+        let mut warning = None;
+        while let Some(read) = later.next().await {
+            match read {
+                Ok(later) if backup.is_distrusted_by(&later) => {
+                    return Some(format!(
+                        "backup {} is from a member that was later found corrupt, or was repaired",
+                        backup.number
+                    ));
+                }
+                Ok(_) => {}
+                Err(error) => warning = Some(format!("a later corruption may be unknown: {error}")),
+            }
+        }
+        warning
     }
 
     async fn find_revision(
@@ -157,17 +178,43 @@ impl Catalog<'_> {
         if let Some((_, error)) = damage.into_iter().find(|(number, _)| skipped.contains(number)) {
             return Err(error);
         }
-        match (previous, next) {
+        let mut selection = match (previous, next) {
             (Some(previous), _) if previous.time == time => {
-                Ok(Some(Selection::whole(previous.clone())))
+                Some(Selection::whole(previous.clone()))
             }
-            (_, None) => self.approximate(previous, "there is no later backup"),
+            (_, None) => self.approximate(previous, "there is no later backup")?,
             (_, Some(next)) => {
+                if let Some(rivals) = before.and_then(|at| self.rivals(backups.split_at(at + 1))) {
+                    let why = "the backups before and after that time have different histories";
+                    return Err(choice(why, rivals.into_iter()));
+                }
                 let mut histories = self.histories(backups);
                 let history = histories.find(|it| it[it.len() - 1].number >= next.number);
-                self.find_between(time, previous, next, history.expect("it has a history")).await
+                self.find_between(time, previous, next, history.expect("it has a history")).await?
             }
+        };
+        if let (Some(selection), Some(newest)) = (&mut selection, self.histories(backups).last()) {
+            selection.is_of_earlier_history = selection.backup.number < newest[0].number;
         }
+        Ok(selection)
+    }
+
+    /// Finds a history after a time that may have run alongside one before it, and returns a backup
+    /// of each. A restore or a force ends the earlier history, unless its timeline returns.
+    fn rivals<'a>(
+        &self,
+        (before, after): (&'a [Manifest], &'a [Manifest]),
+    ) -> Option<[&'a Manifest; 2]> {
+        let (previous, next) = (before.last()?, after.first()?);
+        let is_continued = self.is_one_history(previous, next);
+        let ends = Vec::from_iter(self.histories(before).filter_map(<[_]>::last));
+        let starts = self.histories(after).skip(is_continued.into()).map(|history| &history[0]);
+        starts.map(|start| [previous, start]).find(|[_, start]| {
+            ends.iter().any(|end| match start.timeline().compare(end.timeline()) {
+                TimelineRelation::Same => !is_continued || end.number != previous.number,
+                relation => relation == TimelineRelation::Ancestor,
+            })
+        })
     }
 
     /// Looks a time up that lies between two backups. `history` is the one that `next` belongs to.
@@ -195,13 +242,15 @@ impl Catalog<'_> {
         if let Some(previous) = continued.filter(|previous| revision <= previous.revision) {
             return Ok(Some(Selection::whole(previous.clone())));
         }
-        // A restore or a force ends the earlier history, but a copy runs alongside it.
-        let is_rival = |previous: &Manifest| {
-            let relation = next.timeline().compare(previous.timeline());
-            matches!(relation, TimelineRelation::Same | TimelineRelation::Ancestor)
+        // What a fork has inherited can be older than its parent's backup, or from another branch.
+        let is_inherited =
+            next.timeline().ancestors.first().is_some_and(|it| revision <= it.revision);
+        let follows = |previous: &Manifest| {
+            let shared = next.timeline().fork_point(previous.timeline());
+            previous.revision < revision && Some(revision) <= shared
         };
-        if continued.is_none() && previous.is_some_and(is_rival) {
-            return Err(unclear("the backups before and after that time have different histories"));
+        if continued.is_none() && is_inherited && previous.is_some_and(|it| !follows(it)) {
+            return self.approximate(previous, "the next backup is of another timeline");
         }
         let found = self.find_revision(revision, history.last().map(|it| it.number)).await?;
         let why = format!("revision {revision} was current at that time, but no backup has it");

@@ -49,13 +49,6 @@ impl BackupLedger {
         self.corruptions.retain(|earlier| earlier.member != member);
         push_bounded(&mut self.corruptions, Corruption { member, index }, CORRUPTIONS_MAX);
     }
-
-    /// Whether another writer has committed this identity. A backup without one belongs to its
-    /// timeline.
-    #[must_use]
-    pub fn is_foreign(&self, identity: Option<u64>) -> bool {
-        identity.is_some_and(|identity| !self.identities.contains(&identity))
-    }
 }
 
 fn push_bounded<T>(items: &mut Vec<T>, item: T, length_max: usize) {
@@ -74,8 +67,7 @@ mod tests {
             ledger.add_identity(number);
             ledger.add_corruption(number / 2, number);
         }
-        let is_foreign = [None, Some(975), Some(976), Some(2_000)].map(|it| ledger.is_foreign(it));
-        assert_eq!(is_foreign, [false, true, false, true]);
+        assert_eq!(ledger.identities, Vec::from_iter(976..2_000));
         assert_eq!(ledger.corruptions.len(), CORRUPTIONS_MAX);
         assert_eq!(ledger.corruptions[0], Corruption { member: 984, index: 1_969 });
     }

@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use units::planted;
 
-use crate::ledger::Corruption;
+use crate::ledger::{BackupLedger, Corruption};
 use crate::timeline::{Timeline, TimelineRelation};
 
 /// Where a backup comes from. etcd and releases up to 0.1.3 report none of this.
@@ -34,11 +34,23 @@ pub struct Provenance {
     pub peer_urls: Vec<String>,
     /// The ID of that member; 0 in the backups of release 0.1.4.
     pub member: u64,
-    /// The identity that the cluster has committed for this backup. A manual backup repeats that
-    /// of the backup before it, so that it cannot hide the writer.
-    pub identity: Option<u64>,
+    /// The identity that the cluster has committed for this backup, or that of an earlier one.
+    pub identity: Option<BackupIdentity>,
     /// The corruptions that the cluster knew.
     pub corruptions: Vec<Corruption>,
+}
+
+/// The last identity on a timeline, as of one backup. A backup without one of its own repeats it,
+/// so that a manual backup cannot hide its writer, or the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupIdentity {
+    /// The writer has committed it for this backup.
+    Committed(u64),
+    /// The writer has it in its ledger.
+    Shared(u64),
+    /// The writer lacks it.
+    Missing(u64),
 }
 
 /// What a comparison of the data shows about a cluster and a backup.
@@ -68,7 +80,7 @@ pub enum Placement {
 pub struct BackupAttempt {
     /// What its timeline is to the backup's.
     pub relation: TimelineRelation,
-    /// Whether the backup has an identity that the cluster has not committed.
+    /// Whether the backup's identity [shows another writer](Provenance::is_foreign_to).
     pub is_foreign: bool,
     /// Where it runs.
     pub placement: Placement,
@@ -111,6 +123,18 @@ pub enum ProblemReason {
     Hold,
     /// Expired backups could not be deleted.
     PruneFailed,
+}
+
+impl BackupIdentity {
+    /// What a cluster with this ledger records in a later backup that gets no identity of its own.
+    #[must_use]
+    pub fn repeated(self, ledger: &BackupLedger) -> Self {
+        let (Self::Committed(identity) | Self::Shared(identity) | Self::Missing(identity)) = self;
+        match ledger.identities.contains(&identity) {
+            true => Self::Shared(identity),
+            false => Self::Missing(identity),
+        }
+    }
 }
 
 impl ProblemReason {
@@ -200,11 +224,20 @@ impl Provenance {
             && self.corruptions.iter().any(names_it)
     }
 
-    /// Whether a backup has no identity, and comes from other addresses. Only its hash can then
-    /// tell a cluster that has moved from a copy.
+    /// Whether another cluster than the one with this ledger has saved this backup: only one of the
+    /// two knows its identity. A backup without one belongs to its timeline.
+    #[must_use]
+    pub fn is_foreign_to(&self, ledger: &BackupLedger) -> bool {
+        let is_missing = |identity| matches!(identity, BackupIdentity::Missing(_));
+        self.identity.is_some_and(|it| is_missing(it) != is_missing(it.repeated(ledger)))
+    }
+
+    /// Whether a backup has no identity of its own, and comes from other addresses. Only its hash
+    /// can then tell a cluster that has moved from a copy.
     #[must_use]
     pub fn may_be_copy_of(&self, backup: &Self) -> bool {
-        backup.identity.is_none() && !self.shares_address(backup)
+        !matches!(backup.identity, Some(BackupIdentity::Committed(_)))
+            && !self.shares_address(backup)
     }
 
     /// Whether both clusters have a peer URL in common.
@@ -224,7 +257,7 @@ impl Provenance {
 /// and the newest one, oldest first.
 ///
 /// A restore, a force and a rolled-back disk each replace a writer. But a timeline or a process
-/// that returns, or a timeline that runs in two places, shows that a writer has not ended.
+/// that returns shows that a writer has not ended.
 #[must_use]
 pub fn has_second_writer(tips: &[&Provenance]) -> bool {
     tips.iter().enumerate().any(|(at, earlier)| {
@@ -234,8 +267,7 @@ pub fn has_second_writer(tips: &[&Provenance]) -> bool {
                     let is_interrupted = |tip: &&Provenance| {
                         later.shares_run(earlier) || tip.timeline.compare(&later.timeline).differs()
                     };
-                    !later.shares_address(earlier)
-                        || tips[at + 1..][..between].iter().any(is_interrupted)
+                    tips[at + 1..][..between].iter().any(is_interrupted)
                 }
                 relation => relation == TimelineRelation::Ancestor,
             }
@@ -302,15 +334,31 @@ mod tests {
     }
 
     #[test]
+    fn a_manual_backup_shows_its_writer() {
+        let (production, copy) =
+            (BackupLedger { identities: vec![7], ..<_>::default() }, <_>::default());
+        let scheduled = BackupIdentity::Committed(7);
+        for (identity, expected) in [
+            (None, [false, false]),
+            (Some(scheduled), [false, true]),
+            (Some(scheduled.repeated(&production)), [false, true]),
+            (Some(scheduled.repeated(&copy)), [true, false]),
+        ] {
+            let backup = Provenance { identity, ..Provenance::default() };
+            assert_eq!([&production, &copy].map(|it| backup.is_foreign_to(it)), expected);
+        }
+    }
+
+    #[test]
     fn recoveries_are_no_second_writer() {
-        let [original, copy] = [at("here", "a"), at("there", "a")];
+        let [original, moved] = [at("here", "a"), at("there", "a")];
         let [restored, again] = [at("there", "b,a@5+0"), at("here", "c,a@4+0")];
         let [first, second, third] =
             ["1", "2", "3"].map(|run| Provenance { run: run.into(), ..original.clone() });
         for (tips, expected) in [
             (&[&original, &original][..], false),
             (&[&original, &restored, &again], false),
-            (&[&copy, &original], true),
+            (&[&original, &moved], false),
             (&[&first, &second, &third], false),
             (&[&first, &second, &first], true),
             (&[&restored, &original], true),

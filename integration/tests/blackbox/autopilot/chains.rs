@@ -2,8 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
 use integration::{Cluster, Etcdctl, Member, Server};
+use jiff::Timestamp;
 use tempfile::TempDir;
 
 use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
@@ -70,7 +73,7 @@ fn a_forced_member_starts_a_chain_and_an_emptied_one_is_refused() {
     let report = Report::wait_for(&last, &["--backup", &target], &["backup-missing"]);
     report.check_mentions("backup-missing", "another timeline");
     assert_eq!(last.json(&save)["kind"], "new_history");
-    let mut read = std::process::Command::new(&last.path);
+    let mut read = Command::new(&last.path);
     read.args(["get", "deleted", "--snapshot", &target, "--identity-file", &key]);
     assert!(integration::succeed(&mut read).contains("precious"));
     fs::write(&key, b"age-encryption.org/v1\n-> scrypt \xff").unwrap();
@@ -93,7 +96,10 @@ fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
     roll_back(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
     let output = etcdctl.run(&save);
-    assert!(output.contains("contradicts") && output.contains("Deleted backups: 0"), "{output}");
+    assert!(
+        output.contains("may not continue") && output.contains("Deleted backups: 0"),
+        "{output}"
+    );
     write_and_compact(&etcdctl);
     assert!(etcdctl.run(&[&save[..], &["--full"]].concat()).contains("Deleted backups: 1"));
     assert!(etcdctl.run(&["backup", "list", &target]).starts_with("backup 1:"));
@@ -115,6 +121,57 @@ fn pruning_does_not_make_a_revision_or_a_time_select_the_abandoned_history() {
     assert!(etcdctl.run(&save).contains("Deleted backups: 1"));
     for (point, file) in [(&*time, format!("{file}-time")), ("--rev=3", format!("{file}-rev"))] {
         assert!(etcdctl.run(&["backup", "restore", &target, &file, point]).contains("backup 3"));
+    }
+}
+
+#[test]
+fn a_time_before_a_force_selects_the_backups_that_the_survivor_lacks() {
+    let mut cluster = Cluster::start(1);
+    wait_for_timeline(&mut cluster);
+    let etcdctl = cluster.own_etcdctl().patient();
+    let [target, file] =
+        ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
+    let (save, mut time) = (["backup", "save", &target], String::new());
+    crate::inspect::recorded_time(&etcdctl);
+    roll_back(&mut cluster.members[0], &etcdctl, || {
+        let saved = etcdctl.json(&save)["time"].as_str().unwrap().parse::<Timestamp>().unwrap();
+        time = format!("--time={}", saved + Duration::from_millis(1));
+    });
+    force(&mut cluster.members[0]);
+    crate::inspect::recorded_time(&etcdctl);
+    etcdctl.run(&save);
+
+    let restore = |flags: &[&str]| {
+        let output = etcdctl.output(&[&["backup", "restore", &target, &file], flags].concat(), "");
+        fs::remove_file(&file).unwrap_or_else(|_| panic!("{output:?}"));
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    assert!(restore(&[&time]).contains("using backup 1 of"));
+    assert!(restore(&[]).contains("backup 1 is ahead"));
+    let get = ["get", "k", "--snapshot", &target, &time];
+    let said = Command::new(&etcdctl.path).args(get).output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&said).contains("of backup 1\n"), "{said:?}");
+}
+
+#[test]
+fn a_time_during_a_drill_needs_a_number_even_without_holds() {
+    let [mut production, mut drill] = [(); 2].map(|()| Cluster::start(1));
+    wait_for_timeline(&mut production);
+    production.members[0].terminate();
+    drill.members[0].kill();
+    copy(&production.members[0].data_dir, &drill.members[0].data_dir);
+    force(&mut drill.members[0]);
+    production.members[0].start();
+    let [target, file] = ["backups", "file"].map(|it| drill.path().join(it).display().to_string());
+    let times = [&production, &drill, &drill, &production].map(|cluster| {
+        let etcdctl = cluster.own_etcdctl().patient();
+        let saved = etcdctl.json(&["backup", "save", &target, "--new-cluster"]);
+        saved["time"].as_str().unwrap().parse::<Timestamp>().unwrap()
+    });
+    for time in &times[..3] {
+        let time = format!("--time={}", *time + Duration::from_millis(1));
+        let restored = drill.own_etcdctl().attempt(&["backup", "restore", &target, &file, &time]);
+        assert!(restored.unwrap_err().contains("  backup 4:"));
     }
 }
 

@@ -138,6 +138,26 @@ fn a_cold_copy_and_the_returning_original_both_keep_their_backups() {
 }
 
 #[test]
+fn manual_backups_of_a_copy_do_not_postpone_those_of_the_original() {
+    let [target, _] = Target::plain_and_encrypted();
+    let (mut original, etcdctl) = target.start(1);
+    original.members[0].terminate();
+    let mut clone = Cluster::prepare(Server::under_test(), 1, &[]);
+    copy(&original.members[0].data_dir, &clone.members[0].data_dir);
+    clone.start_all();
+    let of_copy = clone.own_etcdctl().patient();
+    of_copy.run(&["put", "of-the-copy", ""]);
+    of_copy.run(&["backup", "save", &target.path]);
+    original.members[0].add_flag("--backup-interval=1h".into());
+    original.members[0].start();
+    harness::until("the original has saved", || !target.held(&etcdctl).is_empty());
+    assert_eq!(eventually(PATIENCE, "a restore", || target.keys(&etcdctl, &[])), "first");
+
+    of_copy.run(&["backup", "save", &target.path]);
+    assert!(target.keys(&etcdctl, &[]).unwrap_err().contains("two clusters have saved"));
+}
+
+#[test]
 fn a_forced_survivor_warns_that_the_backups_are_ahead() {
     for (target, asks_doctor) in Target::plain_and_encrypted().iter().zip([false, true]) {
         let (mut cluster, _) = target.start(3);
@@ -314,6 +334,13 @@ fn a_repair_starts_a_chain_and_marks_the_backups_of_that_member() {
     assert!(etcdctl.run(&save).contains("full (a member was corrupt"));
     assert!(etcdctl.run(&save).contains("changes"));
     assert_eq!(target.keys(&etcdctl, &[]).unwrap(), "key more");
+    assert_eq!(target.numbers(&etcdctl, "suspect", &true.into()), [1]);
+    let verified = etcdctl.output(&["backup", "verify", &target.path, "--number=1"], "");
+    assert!(String::from_utf8_lossy(&verified.stderr).contains("later found corrupt"));
+
+    // The mark needs neither a hold, nor the newest backup's timeline.
+    let other = Cluster::start(1);
+    other.own_etcdctl().patient().run(&[&save[..], &["--new-cluster"]].concat());
     assert_eq!(target.numbers(&etcdctl, "suspect", &true.into()), [1]);
     let verified = etcdctl.output(&["backup", "verify", &target.path, "--number=1"], "");
     assert!(String::from_utf8_lossy(&verified.stderr).contains("later found corrupt"));

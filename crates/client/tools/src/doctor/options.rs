@@ -38,6 +38,8 @@ pub struct Backups {
     pub(super) newest: Result<SystemTime, String>,
     pub(super) cluster_id: Option<String>,
     pub(super) timeline: Timeline,
+    /// The revision of the newest backup.
+    pub revision: i64,
     /// The flags with which `etcdctl backup save` reaches the target, and encrypts like before.
     pub save_flags: Vec<String>,
     /// What blocks the target's retention, or why that is unknown.
@@ -47,8 +49,8 @@ pub struct Backups {
 impl Backups {
     /// A target with the time of its newest backup, or with the reason why it has none.
     pub fn new(target: String, newest: Result<SystemTime, String>) -> Self {
-        let (timeline, save_flags) = Default::default();
-        Self { target, newest, cluster_id: None, timeline, save_flags, problem: Ok(None) }
+        let (timeline, revision, save_flags) = Default::default();
+        Self { target, newest, cluster_id: None, timeline, revision, save_flags, problem: Ok(None) }
     }
 
     /// Names the timeline of the newest backup.

@@ -41,7 +41,7 @@ pub(super) fn own_newest<'a>(
     let is_own = |backup: &&Manifest| match own.timeline.compare(backup.timeline()) {
         TimelineRelation::Same => {
             let saved = backup.provenance();
-            !ledger.is_foreign(saved.identity) && !own.may_be_copy_of(saved)
+            !saved.is_foreign_to(&ledger) && !own.may_be_copy_of(saved)
         }
         TimelineRelation::Unknown => has_cluster_id(pilot, backup),
         _ => false,

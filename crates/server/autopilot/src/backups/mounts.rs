@@ -41,14 +41,19 @@ pub(super) fn remember(pilot: &Pilot, target: &str) -> Result<(), pki::Error> {
     notes(pilot).set(MachineDir::USED_TARGET, note.as_deref())
 }
 
-/// Fails if an empty target had its backups on a disk that is not mounted.
-pub(super) fn check_remembered(pilot: &Pilot, config: &BackupConfig) -> Result<(), String> {
+/// Fails if an empty target had its backups on a disk that is not mounted. `argument` names the
+/// target in the advice.
+pub(super) fn check_remembered(
+    pilot: &Pilot,
+    config: &BackupConfig,
+    argument: String,
+) -> Result<(), String> {
     let note = pki::read(&notes(pilot).file(MachineDir::USED_TARGET)).unwrap_or_default();
     let Some(point) = note.strip_prefix(&format!("{}\n", config.target)) else { return Ok(()) };
     if points(MOUNTED).is_none_or(|mounted| mounted.contains(&point.into())) {
         return Ok(());
     }
-    let mut save = vec!["backup".to_owned(), "save".to_owned(), config.target.clone()];
+    let mut save = vec!["backup".to_owned(), "save".to_owned(), argument];
     save.extend(backup::encryption_flags(&config.recipients));
     Err(format!(
         "{} lacks the backups of this cluster, because {point} is not mounted; to use the \

@@ -9,7 +9,6 @@ use backup::{Manifest, PastTime, RestoreOptions, RestorePoint, Restored, Selecti
 use config::{AutopilotConfig, BackupConfig, Config, RestoreConfig};
 use datadir::etcd::Restore;
 use datadir::{ChosenStores, Parts, StateCopy};
-use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use recovery::ForkCause;
 use state::Member;
@@ -42,7 +41,7 @@ pub fn check_flags(config: &AutopilotConfig) -> Result<(), String> {
         open(&backups)?;
     }
     // A leftover time of day must not keep a member from starting before that time.
-    let now = Timestamp::now().to_zoned(TimeZone::UTC);
+    let now = Zoned::now();
     let parse = |text: &str| PastTime::parse(text, &now).map(|_| now.timestamp());
     point_with(&config.restore, parse).map(drop)
 }

@@ -1,7 +1,8 @@
 //! Saves a backup whenever this member is in charge and the cluster's newest one is too old.
 //!
 //! The target itself says when the next backup is due, so a new leader continues the rhythm. If two
-//! members save at the same time, the target accepts only one of both backups.
+//! members save at the same time, the target accepts only one of both backups. A manual backup
+//! postpones nothing, because it may come from a copy of the cluster.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::duty::{commit_identity, is_in_charge, own_newest};
-use super::target::{apart, is_directory, newest, open, overview};
+use super::target::{apart, as_argument, is_directory, newest, open, overview};
 use super::target_state::TargetState;
 use super::{mounts, problems, scratch};
 use crate::pilot::Pilot;
@@ -44,7 +45,7 @@ pub(super) struct Schedule {
 
 #[derive(Clone, Copy)]
 struct Known {
-    /// The time of this cluster's newest backup; until one is seen, that of the member's start.
+    /// The time of this cluster's newest scheduled backup, or else that of the member's start.
     saved: Timestamp,
     has_backup: bool,
     failures: u64,
@@ -170,7 +171,7 @@ impl Schedule {
         let has_grown = latest.as_ref().map(|it| it.number) > own.map(|it| it.number);
         let saved = match (saved, latest) {
             (Ok(saved), _) => saved,
-            // Another member was faster.
+            // Another member was faster, or a manual backup.
             (Err(_), Some(latest)) if has_grown => return Ok(self.due_in(&latest)),
             (Err(error), latest) => {
                 // Expired chains may be what fills the target.
@@ -181,7 +182,7 @@ impl Schedule {
             }
         };
         if saved.kind != BackupKind::Changes {
-            let problem = overview.problem(&self.config.target, &self.config.recipients);
+            let problem = overview.problem(&as_argument(&self.config), &self.config.recipients);
             problem.inspect(|problem| problems::log(&self.pilot, problem));
         }
         self.prune(&store, &saved).await;
@@ -195,12 +196,12 @@ impl Schedule {
         let (pilot, config) = (&self.pilot, &self.config);
         let overview = overview(config).await?;
         if overview.newest().is_none() {
-            mounts::check_remembered(pilot, config)?;
+            mounts::check_remembered(pilot, config, as_argument(config))?;
         }
         // A member that lags has not applied the identity of the newest backup.
         pilot.has_quorum().await;
         let own = own_newest(pilot, &overview)?.cloned();
-        let problem = overview.problem(&config.target, &config.recipients);
+        let problem = overview.problem(&as_argument(config), &config.recipients);
         problems::set(pilot, &problems::OF_TARGET, problem);
         if own.as_ref().map(|it| it.number) == overview.newest().map(|it| it.number) {
             problems::set(pilot, &[ProblemReason::Refused], None);
@@ -214,8 +215,10 @@ impl Schedule {
         {
             warn!("error" = %error, "failed to note the mount point of the backup target");
         }
-        let mut known = self.known.lock();
-        (known.saved, known.has_backup) = (own.time, true);
+        if let Some(time) = own.scheduled_time() {
+            let mut known = self.known.lock();
+            (known.saved, known.has_backup) = (time, true);
+        }
         Ok((overview, Some(own)))
     }
 
@@ -226,7 +229,7 @@ impl Schedule {
 
     /// The time until the backup after this one.
     fn due_in(&self, backup: &Manifest) -> Option<Duration> {
-        self.config.interval.checked_sub(age(backup.time))
+        self.config.interval.checked_sub(age(backup.scheduled_time()?))
     }
 
     /// The time for which an overdue backup still waits, because it would have to be a full one.
@@ -289,7 +292,7 @@ impl Schedule {
     }
 
     fn set_problem(&self, reason: ProblemReason, error: Option<&backup::Error>) {
-        let BackupConfig { target, recipients, .. } = &self.config;
+        let (target, recipients) = (&as_argument(&self.config), &self.config.recipients);
         let problem =
             error.map(|it| backup::problem(reason, vec![it.to_string()], (target, recipients)));
         problems::set(&self.pilot, &[reason], problem);

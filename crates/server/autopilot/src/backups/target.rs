@@ -1,6 +1,6 @@
 //! The target of backups, and the threads that use it.
 
-use std::path::Path;
+use std::path::{self, Path};
 use std::thread;
 
 use backup::{BucketOptions, Identities, Manifest, Overview, Recipients, Store};
@@ -62,6 +62,12 @@ fn if_mounted<T>(config: &BackupConfig, access: Result<T, backup::Error>) -> Res
 
 pub(super) fn is_directory(config: &BackupConfig) -> bool {
     !config.target.contains("://")
+}
+
+/// The target as a command names it, which may run in another directory than the member.
+pub(super) fn as_argument(config: &BackupConfig) -> String {
+    let absolute = path::absolute(&config.target).ok().filter(|_| is_directory(config));
+    absolute.map_or_else(|| config.target.clone(), |path| path.display().to_string())
 }
 
 /// Runs work on a new thread. If this future is dropped, the work is dropped when it next waits.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use recovery::retention::{ChainAge, expired_backups};
-use recovery::succession::{BackupAttempt, Continuity, Provenance, Succession};
+use recovery::succession::{BackupAttempt, BackupIdentity, Continuity, Provenance, Succession};
 
 use super::{Backup, DisasterRun, PRODUCTION};
 use crate::violation::{Violation, ensure};
@@ -35,9 +35,10 @@ impl DisasterRun<'_> {
             next.clock = next.clock.in_new_chain();
         }
         next.provenance.identity = if next.is_scheduled {
-            Some(self.commit_identity(group))
+            Some(BackupIdentity::Committed(self.commit_identity(group)))
         } else {
-            newest.provenance.identity.filter(|_| succession != Succession::Hold)
+            let identity = newest.provenance.identity.filter(|_| newest.history == next.history);
+            identity.map(|identity| identity.repeated(&self.disk(at).ledger))
         };
         // The member can die between the commit and the manifest.
         if self.random.permille(50) {
@@ -103,7 +104,7 @@ impl DisasterRun<'_> {
         let tips = Vec::from_iter(self.tips().map(|tip| &tip.provenance));
         let attempt = BackupAttempt {
             relation: cluster.timeline.compare(&saved.timeline),
-            is_foreign: self.disk(at).ledger.is_foreign(saved.identity),
+            is_foreign: saved.is_foreign_to(&self.disk(at).ledger),
             placement: cluster.placement(&tips, newest.number, &reserved),
             data: cluster.continuity(saved, newest.state.len() as u64, hashes),
         };

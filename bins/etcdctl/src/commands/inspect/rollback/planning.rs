@@ -184,6 +184,15 @@ fn open_backup(
         {
             return live.report();
         }
+        if !saved.as_ref().is_ok_and(|it| it.revision.is_ok())
+            && last.is_none()
+            && let Some(chosen) = time.in_earlier_history(call, &store)?
+        {
+            let flags = format!("--number {} --rev {}", chosen.backup.number, chosen.revision);
+            let why =
+                format!("that time is before the newest history in the backups; pass {flags}");
+            return Err(Failure::new(Exit::Error, why));
+        }
         saved?.report()
     })?;
     let point = match revision {

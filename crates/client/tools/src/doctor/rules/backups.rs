@@ -67,8 +67,8 @@ fn blocked(reason: ProblemReason, details: Option<&BackupProblem>) -> Finding {
             "let the members delete in the target; they retry at least once a day",
         ),
     };
-    let evidence =
-        details.map(|it| it.evidence.iter().map(|line| escape(line.as_bytes())).collect());
+    let shown = |line: &String| escape(line.as_bytes()).replace("\\\"", "\"");
+    let evidence = details.map(|it| it.evidence.iter().map(shown).collect());
     let evidence: Vec<String> =
         evidence.unwrap_or_else(|| vec!["a member's metrics show it; details need root".into()]);
     let arguments = details.map(|it| &it.arguments[..]).filter(|it| !it.is_empty());
@@ -122,8 +122,8 @@ fn unread_backups(now: &Survey, schedule: BackupSchedule) -> Option<Finding> {
     let members = Vec::from_iter(failing.map(|(member, _)| member));
     members.first()?;
     let evidence = members.iter().map(|it| format!("{} fails to read the newest one", it.label()));
-    let advice = "all members must share one target: mount it there, and give the members' user \
-        one ID on all machines";
+    let advice = "all members must share one target: check its mount on each machine, also on the \
+        one that saves, and give the members' user one ID on all machines";
     let finding = Finding::new(Check::BackupMissing, Severity::Warning, "members lack the backups");
     Some(finding.because(evidence).of(members).mend(advice, "etcdctl autopilot events"))
 }
@@ -148,6 +148,9 @@ fn backup(evidence: &Evidence, backups: &Backups, thresholds: &Thresholds, repor
         report.skip("the holds of the backups", why);
     }
     let is_foreign = backups.cluster_id.as_ref().is_some_and(|id| *id != now.cluster_id);
+    // The backups were read before the members, and only a leader has every revision.
+    let has_lost_writes =
+        now.up().any(|(member, it)| it.leader == Some(member.id) && it.revision < backups.revision);
     let is_forked = evidence.timeline.iter().any(|own| own.compare(&backups.timeline).differs());
     let save = |flags: &[String]| {
         let words = ["backup", "save", &backups.target].map(String::from);
@@ -156,8 +159,12 @@ fn backup(evidence: &Evidence, backups: &Backups, thresholds: &Thresholds, repor
     let finding = match &backups.newest {
         Err(why) => Finding::new(Check::BackupMissing, Severity::Critical, "there is no backup")
             .because([format!("{target}: {why}")]),
-        Ok(_) if is_foreign || is_forked => {
-            let how = if is_foreign { "not of" } else { "of another timeline of" };
+        Ok(_) if is_foreign || is_forked || has_lost_writes => {
+            let how = match (is_foreign, is_forked) {
+                (true, _) => "not of",
+                (_, true) => "of another timeline of",
+                _ => "ahead of",
+            };
             let line = format!("the newest one in {target} is {how} cluster {}", now.cluster_id);
             let summary = "there is no backup of this cluster";
             let finding = Finding::new(Check::BackupMissing, Severity::Critical, summary);
