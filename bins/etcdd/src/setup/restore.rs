@@ -35,7 +35,11 @@ pub(super) async fn examine_backups(
     let Some(mut config) = config.cluster.autopilot.backups.clone() else {
         return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
     };
-    if config.target != target && !site.has_data() && backups::has_any(&config).await? {
+    let unusable = |why| format!("{why}; to use another target, add `-- --backup-target=TARGET`");
+    if config.target != target
+        && !site.has_data()
+        && backups::has_any(&config).await.map_err(unusable)?
+    {
         let advice = match target {
             "" => "continue from them with --restore, or choose another target",
             _ => {

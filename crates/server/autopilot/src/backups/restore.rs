@@ -28,6 +28,10 @@ const BUMP_MIN: u64 = 1_000_000_000;
 /// client has seen the new revision, even from an earlier restore of the same backup.
 const BUMP_PER_SECOND: u64 = 1_000_000;
 
+/// 2026-01-01. The new revision is at least [`BUMP_PER_SECOND`] for each second since then. So a
+/// second restore gets a higher one, even from a newer backup and without a trace of the first.
+const BUMP_EPOCH: Timestamp = Timestamp::constant(1_767_225_600, 0);
+
 /// The TTL in seconds of a lease that the backups lack. It is that of `etcdctl backup restore`.
 const LEASE_TTL_S: i64 = 60;
 
@@ -83,6 +87,10 @@ fn point_with(
 pub async fn must_restore(target: &BackupConfig, config: &RestoreConfig) -> Result<bool, String> {
     let is_named =
         config.source.is_some() || !matches!(restore_point(config)?, RestorePoint::Newest);
+    // A target that is only read may be lost along with the cluster.
+    if is_named && !target.saves {
+        return Ok(true);
+    }
     Ok(has_any(target).await? || is_named)
 }
 
@@ -139,9 +147,7 @@ pub async fn restore(
         clear(&scratch)?;
         let (restored, newest) = merge(&backups, &settings, &scratch, &report).await?;
         let Restored { backup, revision, .. } = restored;
-        let age_s = Timestamp::now().duration_since(backup.time).as_secs().max(0).unsigned_abs();
-        // Clients may have seen the revisions of later backups, too.
-        restore.bump += age_s * BUMP_PER_SECOND + (newest - revision).max(0).unsigned_abs();
+        restore.bump = bump(Timestamp::now(), backup.time, revision, newest);
         let written = restore.run_in_place(&stores, &mut |step| report(step.to_string()));
         written.map_err(|error| error.to_string())?;
         fs::remove_file(&restore.snapshot)
@@ -164,6 +170,14 @@ pub async fn restore(
             Err(_) => info!("seconds" = seconds, "stage" = stage, "still restoring"),
         }
     }
+}
+
+/// What is added to a revision that was saved at this time. Clients may have seen the `newest`
+/// revision of any backup, too.
+fn bump(now: Timestamp, saved: Timestamp, revision: i64, newest: i64) -> u64 {
+    let since = |time| now.duration_since(time).as_secs().max(0).unsigned_abs() * BUMP_PER_SECOND;
+    let by_age = BUMP_MIN + since(saved) + (newest - revision).max(0).unsigned_abs();
+    by_age.max(since(BUMP_EPOCH).saturating_sub(revision.unsigned_abs()))
 }
 
 /// Writes the file `snapshot`. Also returns the highest revision of the source and the target.
@@ -248,4 +262,18 @@ fn source(target: &BackupConfig, config: &RestoreConfig) -> BackupConfig {
 
 fn flag_prefix(config: &RestoreConfig) -> &'static str {
     if config.is_interactive { "--" } else { "--autopilot-restore-" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_restore_gets_a_higher_revision_even_from_a_newer_backup() {
+        let day = |number| BUMP_EPOCH + Duration::from_hours(24) * number;
+        let first = 10 + bump(day(30), day(20), 10, 10);
+        let second = 20 + bump(day(30) + Duration::from_secs(1), day(29), 20, 20);
+        assert!(first < second, "{first} {second}");
+        assert_eq!(bump(Timestamp::UNIX_EPOCH, day(20), 10, 15), BUMP_MIN + 5);
+    }
 }
