@@ -69,6 +69,8 @@ impl<'a> Catalog<'a> {
             if let Some(number) = number_of_data(&name) {
                 catalog.files.entry(number).or_default().push(name);
             } else if let Some((number, ".claim")) = split_attempt(&name) {
+                // A claim with content is withdrawn, which makes it as harmless as an old one.
+                let written_s = if bytes > Some(0) { 0 } else { written_s };
                 catalog.claims.entry(number).or_default().push((written_s, name));
             } else if let Some((number, ".json")) = split_number(&name) {
                 catalog.numbers.insert(number);

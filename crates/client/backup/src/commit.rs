@@ -89,8 +89,11 @@ async fn acquire<'a>(store: &'a Store, backup: &Manifest) -> Result<Catalog<'a>,
     for _ in 0..POLLS_MAX {
         let catalog = Catalog::read(store).await?;
         // Even with conditions, the manifest's name can be free because retention has deleted it.
-        if catalog.next_number() != backup.number {
-            return Err(Error::new(format!(
+        let may_skip = backup.kind == BackupKind::NewHistory;
+        if catalog.next_number() > backup.number
+            || catalog.next_number() < backup.number && !may_skip
+        {
+            return Err(Error::overtaken(format!(
                 "another process has changed {place} meanwhile; try again"
             )));
         }
@@ -134,8 +137,17 @@ async fn remove_attempts(
 /// Removes the files of an attempt that has failed.
 async fn withdraw(store: &Store, backup: &Manifest) -> Result<(), Error> {
     // The manifest can exist although writing it has failed.
-    if !Catalog::read(store).await?.contains(backup).await? {
-        store.delete(&backup.file).await?;
+    let removed = match Catalog::read(store).await?.contains(backup).await? {
+        true => Ok(()),
+        false => store.delete(&backup.file).await,
+    };
+    let claim = claim_name(backup);
+    let unclaimed = store.delete(&claim).await;
+    // Without the permission to delete, the claim of each retry would block the next one.
+    if let (Err(_), Some(bucket)) = (&unclaimed, store.bucket())
+        && !bucket.protects(&claim).await?
+    {
+        bucket.create(&claim, "withdrawn".into()).await?;
     }
-    store.delete(&claim_name(backup)).await
+    removed.and(unclaimed)
 }

@@ -10,6 +10,7 @@ pub struct Error {
     message: String,
     is_out_of_space: bool,
     is_refusal: bool,
+    is_overtaken: bool,
 }
 
 impl Error {
@@ -25,8 +26,18 @@ impl Error {
         self.is_refusal
     }
 
+    /// Whether another backup has taken the number of this one.
+    #[must_use]
+    pub fn is_overtaken(&self) -> bool {
+        self.is_overtaken
+    }
+
+    pub(crate) fn overtaken(message: String) -> Self {
+        Self { is_overtaken: true, ..Self::new(message) }
+    }
+
     pub(crate) fn new(message: String) -> Self {
-        Self { message, is_out_of_space: false, is_refusal: false }
+        Self { message, is_out_of_space: false, is_refusal: false, is_overtaken: false }
     }
 
     pub(crate) fn refusal(message: String) -> Self {

@@ -212,6 +212,11 @@ impl Manifest {
         &self.extension.provenance
     }
 
+    /// The number of the full backup that starts its chain.
+    pub fn chain_number(&self) -> u64 {
+        self.chain.first
+    }
+
     /// The time of the last scheduled backup of this history, up to this one. Release 0.1.4 does
     /// not mark manual backups.
     pub fn scheduled_time(&self) -> Option<Timestamp> {

@@ -81,21 +81,26 @@ pub async fn release(store: &Store) -> Result<usize, Error> {
 
 /// The oldest and the newest backup of the intact chains to keep; `None` if all are needed.
 async fn needed(catalog: &Catalog<'_>, retention: Retention) -> Result<Option<(u64, u64)>, Error> {
-    let (mut kept_from, mut chains, mut newest) = (u64::MAX, 0, 0);
-    while let Some(last) = catalog.readable_before(kept_from).await? {
-        kept_from = last.chain.first;
+    let (mut end, mut chains, mut newest, mut kept_from) = (u64::MAX, 0, 0, None);
+    let (now, last_hold) = (Timestamp::now(), catalog.holds.last().copied().unwrap_or_default());
+    while (kept_from.is_none() || end > last_hold)
+        && let Some(last) = catalog.readable_before(end).await?
+    {
+        end = last.chain.first;
+        // A later chain only looks old if the clock of its member was behind.
+        if Duration::try_from(now.duration_since(last.time)).is_ok_and(|it| it < retention.period) {
+            kept_from = None;
+        }
         // A chain that cannot be restored must not displace one that can.
-        if !catalog.is_complete(&last).await? {
+        if kept_from.is_some() || !catalog.is_complete(&last).await? {
             continue;
         }
         (chains, newest) = (chains + 1, newest.max(last.number));
         let age = ChainAge {
-            wall: Timestamp::now().duration_since(last.chain.began).try_into().unwrap_or_default(),
+            wall: now.duration_since(last.chain.began).try_into().unwrap_or_default(),
             monotonic: retention.clock.map(|now| now.since_chain_of(last.clock())),
         };
-        if chains >= retention.chains && age.covers(retention.period) {
-            return Ok(Some((kept_from, newest)));
-        }
+        kept_from = (chains >= retention.chains && age.covers(retention.period)).then_some(end);
     }
-    Ok(None)
+    Ok(kept_from.map(|kept_from| (kept_from, newest)))
 }

@@ -25,6 +25,10 @@ use crate::store::Store;
 /// them. Changes up to this size are allowed in any case: they are 3 % of etcd's default quota.
 const CHANGES_BYTES_ALLOWED: u64 = 64 << 20;
 
+/// The numbers that are left to another writer during an upload. They last for a quarter of an hour
+/// at the shortest interval.
+const NUMBERS_SKIPPED: u64 = 1_000;
+
 /// The options of [`save`].
 #[derive(Clone, Copy)]
 pub struct SaveOptions<'a> {
@@ -46,6 +50,8 @@ pub struct ScheduledSave<'a> {
     pub waited: (u64, Duration),
     /// Whether [`scrub`](crate::scrub()) has found damage in the newest chain.
     pub is_damaged: bool,
+    /// Whether the last attempt [has lost its number](Error::is_overtaken).
+    pub was_overtaken: bool,
     /// Is called before the manifest is written.
     pub commit_identity: CommitIdentity<'a>,
 }
@@ -283,7 +289,8 @@ impl Predecessor<'_> {
 }
 
 /// Gives the first backup of a history the next free number. Otherwise another writer that saves
-/// more often than this backup takes would always come first.
+/// more often than this backup takes would always come first. If that has happened during the
+/// upload, too, the next attempt skips numbers.
 async fn renumber(
     store: &Store,
     source: &Source,
@@ -291,8 +298,9 @@ async fn renumber(
     backup: &mut Manifest,
 ) -> Result<(), Error> {
     let catalog = Catalog::read(store).await?;
+    let skips = options.scheduled.is_some_and(|it| it.was_overtaken);
     let newest = catalog.readable_before(u64::MAX).await?;
-    let Some(newest) = newest.filter(|newest| newest.number >= backup.number) else {
+    let Some(newest) = newest.filter(|newest| skips || newest.number >= backup.number) else {
         return Ok(());
     };
     // Otherwise another member of this cluster has just saved the same.
@@ -302,7 +310,7 @@ async fn renumber(
         || options.scheduled.is_some() && newest.extension.manual.is_some()
         || newest.provenance().is_foreign_to(&source.current_ledger().await?)
     {
-        let number = catalog.next_number();
+        let number = catalog.next_number() + if skips { NUMBERS_SKIPPED } else { 0 };
         (backup.number, backup.chain.first) = (number, number);
         backup.file = new_data_name(number, backup.kind);
         // A restore by time needs the backups in order.

@@ -1,4 +1,8 @@
 //! Chooses the backup and the revision that a restore uses.
+//!
+//! A time selects the last history that had begun by then, and is looked up in the time map of that
+//! history, as `get --time` does. The times of the backups come from the machines that have saved
+//! them, so they decide only where no map does.
 
 use std::fmt;
 
@@ -44,6 +48,13 @@ pub struct Selection {
     pub warnings: Vec<String>,
     /// Whether a time has selected it, and a later backup starts another history.
     pub is_of_earlier_history: bool,
+}
+
+/// Consecutive backups of which each continues the one before.
+struct History<'a> {
+    /// Is not empty.
+    backups: &'a [Manifest],
+    times: TimeMap,
 }
 
 /// Finds the backup and the revision of a point.
@@ -164,105 +175,68 @@ impl Catalog<'_> {
         time: Timestamp,
         last: Option<u64>,
     ) -> Result<Option<Selection>, Error> {
-        let (all, damage) = self.manifests_up_to(last).await?;
-        let backups =
-            if last.is_some() { self.histories(&all).last().unwrap_or_default() } else { &all };
-        let times = Vec::from_iter(backups.iter().map(|backup| backup.time));
-        let before = select_by_time(&times, &time).map_err(|candidates| {
-            let candidates = candidates.into_iter().map(|at| &backups[at]);
-            choice("the times of the backups are out of order, so a clock was wrong", candidates)
-        })?;
-        let (previous, next) =
-            (before.map(|at| &backups[at]), backups.get(before.map_or(0, |at| at + 1)));
-        let skipped = previous.map_or(0, |it| it.number)..next.map_or(u64::MAX, |it| it.number);
-        if let Some((_, error)) = damage.into_iter().find(|(number, _)| skipped.contains(number)) {
-            return Err(error);
+        let (backups, damage) = self.manifests_up_to(last).await?;
+        let mut histories = Vec::new();
+        for backups in self.histories(&backups) {
+            histories.push(History { backups, times: joined_times(backups)? });
         }
-        let mut selection = match (previous, next) {
-            (Some(previous), _) if previous.time == time => {
-                Some(Selection::whole(previous.clone()))
-            }
-            (_, None) => self.approximate(previous, "there is no later backup")?,
-            (_, Some(next)) => {
-                if let Some(rivals) = before.and_then(|at| self.rivals(backups.split_at(at + 1))) {
-                    let why = "the backups before and after that time have different histories";
-                    return Err(choice(why, rivals.into_iter()));
+        let Some(newest) = histories.len().checked_sub(1) else {
+            return damage.into_iter().next().map_or(Ok(None), |(_, error)| Err(error));
+        };
+        let at = if last.is_some() { newest } else { history_at(&histories, time)? };
+        let History { backups: history, times } = &histories[at];
+        let lookup = times.revision_of_date(time.as_second());
+        let selection = match (history.iter().rfind(|it| it.time == time), lookup) {
+            (Some(backup), _) => Some(Selection::whole(backup.clone())),
+            (None, Ok(revision)) => Some(self.find_mapped(&histories[at], time, revision).await?),
+            (None, Err(AmbiguousTime { cause, .. })) => {
+                let previous = last_before(history, time)?;
+                let after = previous.map_or(0, |previous| previous.number);
+                let next = backups.iter().find(|backup| backup.number > after);
+                let skipped = after..next.map_or(u64::MAX, |next| next.number);
+                if let Some((_, error)) = damage.into_iter().find(|it| skipped.contains(&it.0)) {
+                    return Err(error);
                 }
-                let mut histories = self.histories(backups);
-                let history = histories.find(|it| it[it.len() - 1].number >= next.number);
-                self.find_between(time, previous, next, history.expect("it has a history")).await?
+                if !matches!(cause, Ambiguity::BeforeStart | Ambiguity::AfterEnd) {
+                    let why = "the revision at that time is unknown, or was compacted";
+                    return Err(choice(why, previous.into_iter().chain(next)));
+                }
+                self.approximate(previous)?
             }
         };
-        if let (Some(selection), Some(newest)) = (&mut selection, self.histories(backups).last()) {
-            selection.is_of_earlier_history = selection.backup.number < newest[0].number;
-        }
-        Ok(selection)
+        Ok(selection.map(|it| Selection { is_of_earlier_history: at < newest, ..it }))
     }
 
-    /// Finds a history after a time that may have run alongside one before it, and returns a backup
-    /// of each. A restore or a force ends the earlier history, unless its timeline returns.
-    fn rivals<'a>(
+    /// Finds a backup with the revision that the map has for the start of a time's second.
+    async fn find_mapped(
         &self,
-        (before, after): (&'a [Manifest], &'a [Manifest]),
-    ) -> Option<[&'a Manifest; 2]> {
-        let (previous, next) = (before.last()?, after.first()?);
-        let is_continued = self.is_one_history(previous, next);
-        let ends = Vec::from_iter(self.histories(before).filter_map(<[_]>::last));
-        let starts = self.histories(after).skip(is_continued.into()).map(|history| &history[0]);
-        starts.map(|start| [previous, start]).find(|[_, start]| {
-            ends.iter().any(|end| match start.timeline().compare(end.timeline()) {
-                TimelineRelation::Same => !is_continued || end.number != previous.number,
-                relation => relation == TimelineRelation::Ancestor,
-            })
+        history: &History<'_>,
+        time: Timestamp,
+        revision: i64,
+    ) -> Result<Selection, Error> {
+        // A backup from before the time is more exact than the map, and has the users of that time.
+        let end = history.times.revision_of_date(time.as_second() + 1).unwrap_or(i64::MAX);
+        let is_exact = |it: &&Manifest| it.time < time && (revision..=end).contains(&it.revision);
+        if let Some(backup) = history.backups.iter().rfind(is_exact) {
+            return Ok(Selection::whole(backup.clone()));
+        }
+        let mut found = None;
+        for backup in history.backups.iter().rev() {
+            if (backup.oldest_revision..=backup.revision).contains(&revision)
+                && (found.is_none() || self.is_complete(backup).await?)
+            {
+                found = Some(Selection { revision, ..Selection::whole(backup.clone()) });
+            }
+        }
+        found.ok_or_else(|| {
+            let at = history.backups.partition_point(|backup| backup.revision < revision);
+            let why = format!("revision {revision} was current at that time, but no backup has it");
+            choice(&why, history.backups[at.saturating_sub(1)..].iter().take(2))
         })
     }
 
-    /// Looks a time up that lies between two backups. `history` is the one that `next` belongs to.
-    async fn find_between(
-        &self,
-        time: Timestamp,
-        previous: Option<&Manifest>,
-        next: &Manifest,
-        history: &[Manifest],
-    ) -> Result<Option<Selection>, Error> {
-        let continued = previous.filter(|previous| self.is_one_history(previous, next));
-        let unclear = |why: &str| choice(why, previous.into_iter().chain([next]));
-        let revision = match (joined_times(history)?.revision_of_date(time.as_second()), continued)
-        {
-            (_, Some(previous)) if previous.revision == next.revision => previous.revision,
-            (Ok(revision), _) => revision,
-            (Err(AmbiguousTime { cause: Ambiguity::BeforeStart | Ambiguity::AfterEnd, .. }), _) => {
-                return self
-                    .approximate(previous, "the backups have no times for the later writes");
-            }
-            (Err(_), _) => {
-                return Err(unclear("the revision at that time is unknown, or was compacted"));
-            }
-        };
-        if let Some(previous) = continued.filter(|previous| revision <= previous.revision) {
-            return Ok(Some(Selection::whole(previous.clone())));
-        }
-        // What a fork has inherited can be older than its parent's backup, or from another branch.
-        let is_inherited =
-            next.timeline().ancestors.first().is_some_and(|it| revision <= it.revision);
-        let follows = |previous: &Manifest| {
-            let shared = next.timeline().fork_point(previous.timeline());
-            previous.revision < revision && Some(revision) <= shared
-        };
-        if continued.is_none() && is_inherited && previous.is_some_and(|it| !follows(it)) {
-            return self.approximate(previous, "the next backup is of another timeline");
-        }
-        let found = self.find_revision(revision, history.last().map(|it| it.number)).await?;
-        let why = format!("revision {revision} was current at that time, but no backup has it");
-        found.map(Some).ok_or_else(|| unclear(&why))
-    }
-
     /// Selects the last backup before a time, because no later state is known.
-    fn approximate(
-        &self,
-        backup: Option<&Manifest>,
-        why: &str,
-    ) -> Result<Option<Selection>, Error> {
+    fn approximate(&self, backup: Option<&Manifest>) -> Result<Option<Selection>, Error> {
         let Some(backup @ Manifest { number, time, .. }) = backup else { return Ok(None) };
         if self.is_before_gap(*number) {
             return Err(Error::new(format!(
@@ -270,6 +244,7 @@ impl Catalog<'_> {
                  history; to restore it, select it by its number"
             )));
         }
+        let why = "the backups of its history have no times for later writes";
         let warnings = vec![format!("using backup {number} of {time:.3}, because {why}")];
         Ok(Some(Selection { warnings, ..Selection::whole(backup.clone()) }))
     }
@@ -329,6 +304,59 @@ impl fmt::Display for RestorePoint {
             Self::Time(time, _) => write!(f, "backup from {time} or earlier"),
         }
     }
+}
+
+impl History<'_> {
+    fn first(&self) -> &Manifest {
+        &self.backups[0]
+    }
+
+    fn last(&self) -> &Manifest {
+        &self.backups[self.backups.len() - 1]
+    }
+
+    /// Whether it had a backup at this time, or a revision that the history before it lacks. An
+    /// inherited revision does not count, because a forced member may have been behind.
+    fn has_begun(&self, earlier: &Manifest, time: Timestamp) -> bool {
+        let (own, other) = (self.first().timeline(), earlier.timeline());
+        let shared = own.fork_point(other).unwrap_or(0).min(earlier.revision);
+        self.first().time <= time
+            || own.compare(other).differs()
+                && own.compare(other) != TimelineRelation::Ancestor
+                && self.times.revision_of_date(time.as_second()).is_ok_and(|it| it > shared)
+    }
+}
+
+/// The position of the last history that had begun at a time. Fails if another one may have run
+/// then: an earlier one that has saved later, or one whose timeline returns.
+fn history_at(histories: &[History<'_>], time: Timestamp) -> Result<usize, Error> {
+    let has_begun = |at: &usize| histories[*at].has_begun(histories[at - 1].last(), time);
+    let at = (1..histories.len()).rfind(has_begun).unwrap_or(0);
+    let (begun, later) = histories.split_at(at + 1);
+    let returns = |start: &&Manifest| {
+        begun.iter().map(History::last).any(|end| match start.timeline().compare(end.timeline()) {
+            TimelineRelation::Same => end.time < time,
+            relation => relation == TimelineRelation::Ancestor,
+        })
+    };
+    let outlasting = begun[..at].iter().map(History::last).find(|end| end.time > time);
+    match outlasting.or(later.iter().map(History::first).find(returns)) {
+        None => Ok(at),
+        Some(rival) => {
+            let why = "the backups before and after that time have different histories";
+            Err(choice(why, [begun[at].last(), rival].into_iter()))
+        }
+    }
+}
+
+/// The last backup of a history at or before a time.
+fn last_before(history: &[Manifest], time: Timestamp) -> Result<Option<&Manifest>, Error> {
+    let times = Vec::from_iter(history.iter().map(|backup| backup.time));
+    let found = select_by_time(&times, &time).map_err(|candidates| {
+        let candidates = candidates.into_iter().map(|at| &history[at]);
+        choice("the times of the backups are out of order, so a clock was wrong", candidates)
+    })?;
+    Ok(found.map(|at| &history[at]))
 }
 
 fn joined_times(history: &[Manifest]) -> Result<TimeMap, Error> {

@@ -141,13 +141,10 @@ fn a_time_before_a_force_selects_the_backups_that_the_survivor_lacks() {
     crate::inspect::recorded_time(&etcdctl);
     etcdctl.run(&save);
 
-    let restore = |flags: &[&str]| {
-        let output = etcdctl.output(&[&["backup", "restore", &target, &file], flags].concat(), "");
-        fs::remove_file(&file).unwrap_or_else(|_| panic!("{output:?}"));
-        String::from_utf8_lossy(&output.stderr).into_owned()
-    };
-    assert!(restore(&[&time]).contains("using backup 1 of"));
-    assert!(restore(&[]).contains("backup 1 is ahead"));
+    let at_time = etcdctl.run(&["backup", "verify", &target, &time]);
+    assert!(at_time.contains("backup 1: revision 3"), "{at_time}");
+    let newest = etcdctl.output(&["backup", "restore", &target, &file], "");
+    assert!(String::from_utf8_lossy(&newest.stderr).contains("backup 1 is ahead"), "{newest:?}");
     let get = ["get", "k", "--snapshot", &target, &time];
     let said = Command::new(&etcdctl.path).args(get).output().unwrap().stderr;
     assert!(String::from_utf8_lossy(&said).contains("of backup 1\n"), "{said:?}");
@@ -173,6 +170,29 @@ fn a_time_during_a_drill_needs_a_number_even_without_holds() {
         let restored = drill.own_etcdctl().attempt(&["backup", "restore", &target, &file, &time]);
         assert!(restored.unwrap_err().contains("  backup 4:"));
     }
+}
+
+#[test]
+fn a_backup_from_a_clock_that_is_behind_misleads_no_restore_and_no_retention() {
+    let mut cluster = Cluster::start(1);
+    set_faults(&mut cluster, 0, &[]);
+    let etcdctl = cluster.own_etcdctl().patient();
+    let target = &cluster.path().join("backups").display().to_string();
+    crate::inspect::recorded_time(&etcdctl);
+    etcdctl.run(&["backup", "save", target]);
+    etcdctl.run(&["put", "k", "good"]);
+    let time = crate::inspect::recorded_time(&etcdctl);
+    let later = || crate::inspect::recorded_time(&etcdctl) > time;
+    harness::until("the second has ended", later);
+    etcdctl.run(&["put", "k", "bad"]);
+    let mut save = Command::new(&etcdctl.path);
+    save.env("LD_PRELOAD", cluster.path().join("machine.so"));
+    save.env("FAULT_CLOCK_AHEAD_S", "-2592000").args(["backup", "save", target, "--full"]);
+    integration::succeed(save.arg(format!("--endpoints={}", etcdctl.endpoints[0])));
+
+    let verified = etcdctl.run(&["backup", "verify", target, "--time", &time]);
+    assert!(verified.contains("backup 2: revision 2"), "{verified}");
+    assert_eq!(etcdctl.run(&["backup", "prune", target, "--keep-for=7d"]), "Deleted backups: 0\n");
 }
 
 #[test]

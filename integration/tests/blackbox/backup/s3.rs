@@ -191,6 +191,45 @@ fn credentials_that_may_not_delete_fail_before_the_chain_is_downloaded() {
 }
 
 #[test]
+fn a_member_that_a_copy_has_overtaken_during_an_upload_skips_numbers() {
+    let (mut original, mut copy) = (Site::start(), Site::start());
+    crate::timelines::wait_for_timeline(&mut original.cluster);
+    let mut server = serve(&mut original);
+    (copy.target, copy.variables) = (original.target.clone(), original.variables.clone());
+    let (member, other) = (&mut original.cluster.members[0], &mut copy.cluster.members[0]);
+    member.terminate();
+    other.kill();
+    crate::stale_logs::copy(&member.data_dir, &other.data_dir);
+    other.start();
+    copy.run("put k copy");
+    copy.save("first");
+
+    let variables = original.variables.iter().map(|(name, value)| format!("{name}={value}"));
+    let command = Vec::from_iter(["env".to_owned()].into_iter().chain(variables));
+    member.run_by(&Vec::from_iter(command.iter().map(String::as_str)));
+    member.add_flag(format!("--backup-target={}", original.target));
+    member.add_flag("--backup-interval=1s".to_owned());
+    order(&mut server, "hold PUT .*snapshot");
+    member.start();
+    server.wait_for_line("applying hold", PATIENCE).expect("the upload has begun");
+    copy.save("changes");
+    order(&mut server, "release");
+    member.wait_for_log(&["saved a backup", "\"number\":1003"]);
+}
+
+#[test]
+fn a_claim_that_cannot_be_deleted_blocks_no_retry() {
+    let mut site = Site::start();
+    let mut server = serve(&mut site);
+    order(&mut server, "mode ignoring");
+    order(&mut server, "AccessDenied PUT .*json");
+    order(&mut server, "AccessDenied DELETE .*claim");
+    site.refuses("save", "AccessDenied");
+    assert_eq!(site.names(LOCATION).len(), 1);
+    site.save("first");
+}
+
+#[test]
 fn a_new_cluster_saves_although_it_may_not_delete_a_hold() {
     let mut site = Site::start();
     let mut server = serve(&mut site);

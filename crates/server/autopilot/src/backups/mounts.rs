@@ -19,10 +19,13 @@ pub(super) fn check(directory: &Path) -> Result<(), String> {
         return Ok(());
     };
     let names = [path::absolute(directory), directory.canonicalize()];
+    let is_above = |point: &Path| names.iter().flatten().any(|name| name.starts_with(point));
     let is_missing = |point: &&PathBuf| {
         // Below `chroot`, the kernel lists no root.
         point.parent().is_some()
-            && names.iter().flatten().any(|name| name.starts_with(point))
+            && is_above(point)
+            // The directory is on another disk if that is mounted further down.
+            && !mounted.iter().any(|deeper| deeper.starts_with(point) && is_above(deeper))
             && !point.canonicalize().is_ok_and(|point| mounted.contains(&point))
     };
     match wanted.iter().find(is_missing) {

@@ -141,7 +141,8 @@ impl Schedule {
         let (overview, own) = self.survey().await?;
         let newest = overview.newest();
         let waited = newest.map_or_else(Default::default, |it| (it.number, self.waited(it)));
-        let was_damaged = self.target.lock().damaged == Some(waited.0);
+        let was_damaged =
+            newest.is_some_and(|it| self.target.lock().damaged == Some(it.chain_number()));
         let due_in = own.as_ref().and_then(|own| self.due_in(own).or_else(|| self.pause(own)));
         if due_in.is_some() && !was_damaged || !is_in_charge(&self.pilot).await {
             return Ok(due_in);
@@ -248,13 +249,15 @@ impl Schedule {
         is_damaged: bool,
     ) -> Result<Manifest, String> {
         let commit_identity = &|| commit_identity(self.pilot.clone()).boxed();
+        let was_overtaken = self.target.lock().was_overtaken;
         let options = SaveOptions {
             full_every: FULL_EVERY.min(self.config.keep_for),
             allow_new_cluster: false,
-            scheduled: Some(ScheduledSave { waited, is_damaged, commit_identity }),
+            scheduled: Some(ScheduledSave { waited, is_damaged, was_overtaken, commit_identity }),
         };
         let began = self.began.elapsed();
         let saved = backup::save(client, store, options, |_| {}).await;
+        self.target.lock().was_overtaken = saved.as_ref().is_err_and(backup::Error::is_overtaken);
         let refusal = saved.as_ref().err().filter(|error| error.is_refusal());
         self.set_problem(ProblemReason::Refused, refusal);
         let saved = saved?;
@@ -309,7 +312,7 @@ impl Schedule {
         });
         self.target.lock().scrub = budget;
         let Some(damage) = damage else { return false };
-        self.target.lock().damaged = Some(saved.number);
+        self.target.lock().damaged = Some(saved.chain_number());
         self.report_broken(&damage.to_string());
         true
     }

@@ -17,11 +17,13 @@ pub(super) struct TargetState {
     /// Measures the time since the newest backup appeared.
     pub(super) timer: VersionTimer,
     pub(super) scrub: ScrubBudget,
-    /// The backup that was the newest when the scrub found damage in its chain.
+    /// The first backup of the chain in which the scrub has found damage.
     pub(super) damaged: Option<u64>,
     pub(super) broken_at: Option<Duration>,
     /// Whether this member's last attempt to save has failed.
     pub(super) has_failed: bool,
+    /// Whether another backup has taken the number of that attempt.
+    pub(super) was_overtaken: bool,
     paused_until: Duration,
     prune_at: Duration,
     prune_pause: Duration,
