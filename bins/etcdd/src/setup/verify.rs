@@ -55,16 +55,19 @@ async fn check(site: &Site<'_>) -> Result<&'static str, String> {
         trusted: Some(directory.file(MachineDir::AUTHORITY)),
         ..tls::Settings::default()
     };
-    let Ok(listeners) = site::bind(&credential) else {
-        let options = client::Options {
-            tls: Some(as_root),
-            ..client::Options::new(config.advertise_client_urls.to_strings())
-        };
-        let listed = async { Client::new(options)?.members(Consistency::Linearizable).await };
-        listed
-            .await
-            .map_err(|error| format!("its ports are in use, but a request fails: {error}"))?;
-        return Ok("The member serves clients over TLS.");
+    let listeners = match site::bind(&credential) {
+        Ok(listeners) => listeners,
+        Err(_) => {
+            let options = client::Options {
+                tls: Some(as_root.clone()),
+                ..client::Options::new(config.advertise_client_urls.to_strings())
+            };
+            let listed = async { Client::new(options)?.members(Consistency::Linearizable).await };
+            let Err(error) = listed.await else { return Ok("The member serves clients over TLS.") };
+            // The check of a command that was killed can hold the ports for a moment.
+            site::bind(&credential)
+                .map_err(|_| format!("its ports are in use, but a request fails: {error}"))?
+        }
     };
     let sides =
         [("client", &config.client_tls, &as_root), ("peer", &config.peer_tls, &config.peer_tls)];
@@ -87,7 +90,7 @@ fn config_of(site: &Site<'_>) -> Result<Config, String> {
 }
 
 fn check_writable(directory: &Path) -> Result<(), String> {
-    let probe = directory.join(".write-test");
+    let probe = directory.join(format!(".write-test-{}", std::process::id()));
     let written = fs::write(&probe, "").and_then(|()| fs::remove_file(&probe));
     written.map_err(|error| {
         format!("cannot write to {}: {error}; check its parents, too", directory.display())

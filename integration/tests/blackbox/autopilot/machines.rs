@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use harness::{READY_LINE, own_host, until};
-use integration::{Etcdctl, Machine, PATIENCE, Process, Server, Tools, succeed};
+use integration::{Etcdctl, Machine, PATIENCE, Process, Server, Tools, eventually, succeed};
 use tempfile::TempDir;
 
 use super::{
@@ -181,7 +181,10 @@ fn init_and_join_can_be_killed_at_each_file_and_use_an_existing_authority() {
             ["", "credential.json", "root.pem", "data/member", "data/member/wal", "etcdd.conf"]
         {
             machine.spawn(arguments);
-            until(file, || machine.file(file).exists());
+            let printed = || machine.process.as_ref().expect("it was started").tail(20);
+            eventually(PATIENCE, file, || {
+                machine.file(file).exists().then_some(()).ok_or_else(printed)
+            });
         }
         machine.spawn(arguments).wait_for(READY_LINE);
     }
