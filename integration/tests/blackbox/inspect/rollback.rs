@@ -244,6 +244,23 @@ fn a_quota_does_not_block_a_rollback_whose_result_fits() {
     }
 }
 
+#[test]
+fn a_quota_blocks_an_import_of_kubernetes_objects_only_if_the_result_does_not_fit() {
+    let (cluster, ctl) = etcdd();
+    let (file, large) = (cluster.path().join("export").display().to_string(), "v".repeat(900));
+    fill(&ctl, [("/registry/t/a".to_owned(), &*large), ("/registry/t/z".to_owned(), "v")]);
+    let before = contents(&ctl);
+    fs::write(&file, ctl.run(&["export", "/"])).unwrap();
+    fill(&ctl, [("/registry/t/a".to_owned(), "v"), ("/registry/t/z".to_owned(), &*large)]);
+    run(&ctl, "quota set /registry/t/ --bytes=1000");
+    assert!(ctl.run(&["import", &file]).contains("0 created, 2 updated, 0 unchanged"));
+    assert_eq!(contents(&ctl), before);
+
+    run(&ctl, "del /registry/t/a");
+    run(&ctl, "quota set /registry/t/ --bytes=500");
+    fails(&ctl, &["import", &file], "stopped at line 1");
+}
+
 /// The number of keys that each revision has written last, oldest revision first.
 fn keys_per_revision(ctl: &Etcdctl) -> Vec<usize> {
     let mut counts = std::collections::BTreeMap::<i64, usize>::new();

@@ -35,7 +35,7 @@ impl EncryptionKeys {
         if !is_object(key, value) {
             return;
         }
-        let used = (first_segments(key, 2), key_name(value));
+        let used = (resource_prefix(key), key_name(value));
         if self.uses.len() < USES_MAX || self.uses.contains_key(&used) {
             *self.uses.entry(used).or_default() += 1;
         } else {
@@ -108,6 +108,13 @@ fn key_name(value: &[u8]) -> KeyName {
     Some(fields.join(&b':').into())
 }
 
+/// The prefix of a key's resource type. That of a custom resource includes its API group, which has
+/// a dot.
+fn resource_prefix(key: &[u8]) -> Bytes {
+    let (root, prefix) = (first_segments(key, 1), first_segments(key, 2));
+    if prefix[root.len()..].contains(&b'.') { first_segments(key, 3) } else { prefix }
+}
+
 /// The start of a key with this many segments, such as `/registry/secrets/` for two.
 fn first_segments(key: &[u8], count: usize) -> Bytes {
     let slashes = (1..key.len()).filter(|at| key[*at] == b'/');
@@ -125,6 +132,7 @@ mod tests {
             ("/registry/secrets/a/one", "k8s:enc:aescbc:v1:old:se:cret"),
             ("/registry/secrets/b/two", "k8s:enc:aescbc:v1:old:other"),
             ("/registry/health", "plain"),
+            ("/registry/example.com/widgets/a/one", "plain"),
             ("/custom/secrets/one", "k8s:enc:kms:v2:vault:secret"),
             ("/app/secrets/one", "plain"),
         ] {
@@ -133,11 +141,12 @@ mod tests {
         let expected = [
             (("/custom/secrets/".into(), Some("kms:v2:vault".into())), 1),
             (("/registry/".into(), None), 1),
+            (("/registry/example.com/widgets/".into(), None), 1),
             (("/registry/secrets/".into(), Some("aescbc:v1:old".into())), 2),
         ];
         assert_eq!(keys.uses, expected.into());
 
         (0..USES_MAX).for_each(|at| keys.add(format!("/registry/{at}/a").as_bytes(), &"".into()));
-        assert_eq!((keys.uses.len(), keys.unchecked), (USES_MAX, 3));
+        assert_eq!((keys.uses.len(), keys.unchecked), (USES_MAX, 4));
     }
 }

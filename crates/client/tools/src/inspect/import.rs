@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
+use std::{mem, slice};
 
 use bytes::Bytes;
 use client::{Client, Code, Compare, Error, Get, Put, Reason, Relation, Txn};
@@ -150,27 +151,19 @@ pub async fn import(
     options: ImportOptions,
 ) -> Result<Imported, ImportError> {
     let client = &client.waiting_at_rate_limit();
-    let mut import = Import { client, options, tally: Imported::default() };
-    let (mut lines, mut batch, mut bytes) = (input.lines()?, Vec::new(), 0);
-    while let Some(record) = lines.next()? {
-        let mut record = record?;
-        record.lease.take_if(|_| options.ignores_leases);
-        if record.lease.is_some_and(|lease| lease.ttl_s == 0) {
-            import.tally.expired += 1;
-            continue;
+    let (tally, postponed) = Default::default();
+    let mut import = Import { client, options, tally, postponed, postponed_bytes: 0 };
+    import.write_lines(&mut input).await.map_err(|error| {
+        match (error, import.postponed.first()) {
+            (ImportError::Stopped { source, line }, Some((first, _))) => {
+                ImportError::Stopped { line: line.min(*first), source }
+            }
+            (error, _) => error,
         }
-        if is_object(&record.key, &record.value) {
-            import.write(&[(lines.number, record)]).await?;
-            continue;
-        }
-        if batch.len() == BATCH_KEYS_MAX || bytes + record.size() > BATCH_BYTES_MAX {
-            import.write(&batch).await?;
-            (batch, bytes) = (Vec::new(), 0);
-        }
-        bytes += record.size();
-        batch.push((lines.number, record));
+    })?;
+    for object in mem::take(&mut import.postponed) {
+        import.write(&[object]).await?;
     }
-    import.write(&batch).await?;
     Ok(import.tally)
 }
 
@@ -178,9 +171,50 @@ struct Import<'a> {
     client: &'a Client,
     options: ImportOptions,
     tally: Imported,
+    /// The Kubernetes objects that a prefix quota has refused. Later lines may free the space.
+    postponed: Vec<(u64, Record)>,
+    postponed_bytes: usize,
 }
 
 impl Import<'_> {
+    async fn write_lines(&mut self, input: &mut CheckedInput) -> Result<(), ImportError> {
+        let (mut lines, mut batch, mut bytes) = (input.lines()?, Vec::new(), 0);
+        while let Some(record) = lines.next()? {
+            let mut record = record?;
+            record.lease.take_if(|_| self.options.ignores_leases);
+            if record.lease.is_some_and(|lease| lease.ttl_s == 0) {
+                self.tally.expired += 1;
+                continue;
+            }
+            if is_object(&record.key, &record.value) {
+                self.write_object((lines.number, record)).await?;
+                continue;
+            }
+            if batch.len() == BATCH_KEYS_MAX || bytes + record.size() > BATCH_BYTES_MAX {
+                self.write(&batch).await?;
+                (batch, bytes) = (Vec::new(), 0);
+            }
+            bytes += record.size();
+            batch.push((lines.number, record));
+        }
+        self.write(&batch).await
+    }
+
+    async fn write_object(&mut self, object: (u64, Record)) -> Result<(), ImportError> {
+        match self.write(slice::from_ref(&object)).await {
+            Err(ImportError::Stopped { source, .. })
+                if matches!(source, Error::Refused { code: Code::ResourceExhausted, .. })
+                    && source.reason() != Reason::NoSpace
+                    && self.postponed_bytes < MEMORY_BYTES_MAX =>
+            {
+                self.postponed_bytes += object.1.size();
+                self.postponed.push(object);
+                Ok(())
+            }
+            written => written,
+        }
+    }
+
     /// Writes records with the numbers of their lines. A rejected batch is halved. That adapts to a
     /// server with lower limits, and finds the line that causes any other rejection.
     async fn write(&mut self, batch: &[(u64, Record)]) -> Result<(), ImportError> {
