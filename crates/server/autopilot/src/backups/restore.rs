@@ -21,16 +21,16 @@ use super::target::{apart, clear, newest, open, open_to_restore};
 /// How often a restore says what it is doing. A short one says nothing.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
-/// The revision rises by this, as Kubernetes recommends, and by [`BUMP_PER_SECOND`].
-const BUMP_MIN: u64 = 1_000_000_000;
+/// A restored cluster starts at the number of microseconds since this time, 2026-01-01. No cluster
+/// writes that fast, so a later restore starts higher, even without a trace of the earlier one.
+const BUMP_EPOCH: Timestamp = Timestamp::constant(1_767_225_600, 0);
 
-/// More revisions than a cluster makes in a second, for each second of the backup's age. So no
-/// client has seen the new revision, even from an earlier restore of the same backup.
+/// The microseconds of a second.
 const BUMP_PER_SECOND: u64 = 1_000_000;
 
-/// 2026-01-01. The new revision is at least [`BUMP_PER_SECOND`] for each second since then. So a
-/// second restore gets a higher one, even from a newer backup and without a trace of the first.
-const BUMP_EPOCH: Timestamp = Timestamp::constant(1_767_225_600, 0);
+/// If a backup is beyond that number, as with a wrong clock, the revision rises by this, as
+/// Kubernetes recommends, and by [`BUMP_PER_SECOND`] for each second of the backup's age.
+const BUMP_MIN: u64 = 1_000_000_000;
 
 /// The TTL in seconds of a lease that the backups lack. It is that of `etcdctl backup restore`.
 const LEASE_TTL_S: i64 = 60;
@@ -176,8 +176,11 @@ pub async fn restore(
 /// revision of any backup, too.
 fn bump(now: Timestamp, saved: Timestamp, revision: i64, newest: i64) -> u64 {
     let since = |time| now.duration_since(time).as_secs().max(0).unsigned_abs() * BUMP_PER_SECOND;
-    let by_age = BUMP_MIN + since(saved) + (newest - revision).max(0).unsigned_abs();
-    by_age.max(since(BUMP_EPOCH).saturating_sub(revision.unsigned_abs()))
+    let (revision, highest) = (revision.unsigned_abs(), newest.max(revision).unsigned_abs());
+    match since(BUMP_EPOCH) {
+        by_clock if by_clock > highest => by_clock - revision,
+        _ => highest - revision + BUMP_MIN + since(saved),
+    }
 }
 
 /// Writes the file `snapshot`. Also returns the highest revision of the source and the target.
@@ -274,6 +277,11 @@ mod tests {
         let first = 10 + bump(day(30), day(20), 10, 10);
         let second = 20 + bump(day(30) + Duration::from_secs(1), day(29), 20, 20);
         assert!(first < second, "{first} {second}");
+
+        let seen = second.cast_signed() + 5;
+        let third = second + bump(day(30) + Duration::from_secs(2), day(30), seen - 5, seen);
+        let fourth = 10 + bump(day(30) + Duration::from_secs(3), day(20), 10, 10);
+        assert!(seen.unsigned_abs() < third && third < fourth, "{seen} {third} {fourth}");
         assert_eq!(bump(Timestamp::UNIX_EPOCH, day(20), 10, 15), BUMP_MIN + 5);
     }
 }
