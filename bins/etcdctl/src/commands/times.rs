@@ -1,7 +1,5 @@
 //! `--time` and its variants: selects a past revision by its time.
 
-use std::fmt::Write;
-
 use backup::{PastTime, RestorePoint, Selection, Store};
 use client::Client;
 use futures_util::future::join_all;
@@ -56,20 +54,14 @@ pub(crate) fn open(
             time.map_or(Ok(revision), |time| time.in_cluster(call, &client)?.report())?;
         return Ok((client, revision));
     };
-    let revision = match (time, offline.backups()?) {
-        (None, _) => revision,
-        (Some(time), Some(store)) => match time.in_earlier_history(call, &store)? {
-            Some(chosen) => {
-                let (revision, number) = (chosen.revision, chosen.backup.number);
-                chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-                eprintln!("Using revision {revision} of backup {number}");
-                return Ok((open_backup(call.runtime()?, &store, chosen.point())?, revision));
-            }
-            None => time.in_backups(call, &store, None, None)?.report()?,
-        },
-        (Some(time), None) => return Err(time.unsupported(&offline.name())),
-    };
-    Ok((offline.open(call.runtime()?, revision)?, revision))
+    match (time, offline.backups()?) {
+        (None, _) => Ok((offline.open(call.runtime()?, revision)?, revision)),
+        (Some(time), Some(store)) => {
+            let chosen = time.in_backups(call, &store, None, None)?;
+            Ok((open_backup(call.runtime()?, &store, chosen.point())?, chosen.revision))
+        }
+        (Some(time), None) => Err(time.unsupported(&offline.name())),
+    }
 }
 
 /// The maps of all endpoints that respond, if there are several. They can fill each other's gaps.
@@ -127,41 +119,39 @@ impl TimeFlag {
         Ok(lookup)
     }
 
-    /// Looks the time up in the backups up to `last`. `now` is a member's time, if one runs.
+    /// Selects and prints what a restore would, among the backups up to `last`. `now` is a member's
+    /// time, if one runs.
     pub(crate) fn in_backups(
         self,
         call: &Call,
         store: &Store,
         last: Option<u64>,
         now: Option<i64>,
-    ) -> Result<TimeLookup, Failure> {
-        let map = call.wait(backup::times(store, last))??;
-        if map.last().is_none() {
-            call.wait(backup::select(store, RestorePoint::Newest))??;
-            return Err(self.unsupported("this backup target"));
+    ) -> Result<Selection, Failure> {
+        let now = Timestamp::from_second(now.unwrap_or_else(|| Timestamp::now().as_second()))?;
+        let time = self.time.resolve(now);
+        let chosen = call.wait(backup::select(store, RestorePoint::Time(time, last)))??;
+        let (revision, number, time) =
+            (chosen.revision, chosen.backup.number, format(time.as_second()));
+        // A revision reaches the newest history, so only an earlier one needs an approximation.
+        if chosen.is_approximate && !chosen.is_of_earlier_history {
+            let map = call.wait(backup::times(store, last))??;
+            if map.last().is_none() {
+                return Err(self.unsupported("this backup target"));
+            }
+            let lookup = self.in_map(&map, now.as_second());
+            return Err(lookup.revision.as_ref().map_or_else(
+                |ambiguous| lookup.failure(ambiguous),
+                |_| Failure::new(Exit::Error, "a backup was added meanwhile; try again"),
+            ));
         }
-        let mut lookup = self.in_map(&map, now.unwrap_or_else(|| Timestamp::now().as_second()));
-        // The map has whole seconds, but the time that `backup list` prints selects that backup.
-        if let (PastTime::At(time), Ok(revision)) = (self.time, &mut lookup.revision)
-            && time.subsec_nanosecond() > 0
-            && let Ok(selection) =
-                call.wait(backup::select(store, RestorePoint::Time(time, last)))?
-            && selection.backup.time.as_second() == time.as_second()
-        {
-            *revision = selection.revision.max(*revision);
+        chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+        if chosen.is_of_earlier_history {
+            eprintln!("Using revision {revision} for {time}, in the history of backup {number}");
+        } else {
+            eprintln!("Using revision {revision} for {time}");
         }
-        Ok(lookup)
-    }
-
-    /// What a restore selects, if that is not in the newest history of the backups.
-    pub(crate) fn in_earlier_history(
-        self,
-        call: &Call,
-        store: &Store,
-    ) -> Result<Option<Selection>, Failure> {
-        let point = RestorePoint::Time(self.time.resolve(Timestamp::now()), None);
-        // If it fails, the lookup in the newest history finds the time, or says why it cannot.
-        Ok(call.wait(backup::select(store, point))?.ok().filter(|it| it.is_of_earlier_history))
+        Ok(chosen)
     }
 
     fn in_map(self, map: &TimeMap, now: i64) -> TimeLookup {
@@ -184,31 +174,20 @@ impl TimeFlag {
 impl TimeLookup {
     /// Prints and returns the revision, or fails with the candidates.
     pub(crate) fn report(self) -> Result<i64, Failure> {
-        let time = format(self.second);
-        let AmbiguousTime { cause, nearest } = match self.revision {
-            Ok(revision) => {
-                eprintln!("Using revision {revision} for {time}");
-                return Ok(revision);
-            }
-            Err(ambiguous) => ambiguous,
-        };
+        let revision = *self.revision.as_ref().map_err(|ambiguous| self.failure(ambiguous))?;
+        eprintln!("Using revision {revision} for {}", format(self.second));
+        Ok(revision)
+    }
+
+    fn failure(&self, AmbiguousTime { cause, nearest }: &AmbiguousTime) -> Failure {
         let why = match cause {
-            Ambiguity::BeforeStart => "is before the first recorded time",
             Ambiguity::AfterEnd if self.second > self.now => "is in the future",
-            Ambiguity::AfterEnd => "is after the last recorded time",
-            Ambiguity::Gap => "is ambiguous, because keys changed while no times were recorded",
-            Ambiguity::ClockJump => "is ambiguous, because the member's clock has jumped",
+            cause => cause.description(),
         };
-        let mut message = format!("{time} {why}; the nearest revisions are:");
-        for sample in nearest {
-            write!(
-                message,
-                "\n  --{}rev {}  ({})",
-                self.side,
-                sample.revision,
-                format(sample.second)
-            )?;
-        }
-        Err(Failure::new(Exit::Error, message))
+        let lines = String::from_iter(nearest.iter().map(|sample| {
+            format!("\n  --{}rev {}  ({})", self.side, sample.revision, format(sample.second))
+        }));
+        let time = format(self.second);
+        Failure::new(Exit::Error, format!("{time} {why}; the nearest revisions are:{lines}"))
     }
 }

@@ -373,6 +373,10 @@ fn report(
         }) => {
             format!("Restored revision {revision} from backup {}", backup.number)
         }
+        // The backup itself may be from after that time.
+        Some(Source { backup, .. }) if site.flags.given("time") => {
+            format!("Restored backup {}, with revision {}", backup.number, backup.revision)
+        }
         Some(Source { backup: Manifest { number, time, .. }, .. }) => {
             format!("Restored backup {number} of {time:.0}")
         }

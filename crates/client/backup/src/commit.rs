@@ -39,7 +39,7 @@ pub(crate) struct Hold {
     pub(crate) follows_copy: bool,
 }
 
-/// Stores a backup, and adds the time since `began` to its clock.
+/// Stores a backup, and adds the time since `began` to the clock of a scheduled one.
 pub(crate) async fn commit(
     store: &Store,
     (mut backup, data): (Manifest, PendingFile),
@@ -48,13 +48,14 @@ pub(crate) async fn commit(
     commit_identity: Option<CommitIdentity<'_>>,
 ) -> Result<Saved, Error> {
     store.put(&backup, data).await?;
+    let mut clock = backup.clock();
     if let Some(commit_identity) = commit_identity {
         let inherited = backup.provenance().identity;
         backup.extension.provenance.identity =
             commit_identity().await.map(BackupIdentity::Committed).or(inherited);
+        // Saving a large store can take most of the time. Without it, nothing would expire.
+        clock = clock.after(began.elapsed());
     }
-    // Saving a large store can take most of the time. If that did not count, nothing would expire.
-    let clock = backup.clock().after(began.elapsed());
     backup.extension.clock =
         if backup.kind == BackupKind::Changes { clock } else { clock.in_new_chain() };
     let publish = async {

@@ -67,6 +67,9 @@ pub(crate) struct Extension {
     /// The part of the member's time map with the revisions of this backup, in Base64.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) times: String,
+    /// How far the member's clock was ahead of other machines, if that exceeds the map's accuracy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) clock_ahead_s: Option<i64>,
     /// Why the backup is a full one, if earlier releases have no [`BackupKind`] for that.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) reason: String,
@@ -205,6 +208,15 @@ impl Manifest {
     #[must_use]
     pub fn peer_urls(&self) -> &[String] {
         &self.extension.provenance.peer_urls
+    }
+
+    /// The saved cluster, in words for an operator.
+    pub(crate) fn writer(&self) -> String {
+        let writer = match self.peer_urls() {
+            [] => format!("cluster {}", self.cluster_id()),
+            urls => urls.join(","),
+        };
+        writer.escape_debug().to_string()
     }
 
     /// Where the backup comes from.

@@ -122,11 +122,7 @@ impl Overview {
                 continue;
             }
             let Manifest { number, time, revision, .. } = tip;
-            let writer = match tip.peer_urls() {
-                [] => format!("cluster {}", tip.cluster_id()),
-                urls => urls.join(","),
-            };
-            let writer = writer.escape_debug();
+            let writer = tip.writer();
             lines.push(format!("backup {number}: {time:.3}, revision {revision}, from {writer}"));
             lines.extend(self.lead_of(tip));
         }

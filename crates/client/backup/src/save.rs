@@ -46,7 +46,8 @@ pub type CommitIdentity<'a> = &'a (dyn Fn() -> BoxFuture<'static, Option<u64>> +
 /// What a member adds to a backup that it saves by itself.
 #[derive(Clone, Copy)]
 pub struct ScheduledSave<'a> {
-    /// The number of the newest backup, and the monotonic time for which it has been the newest.
+    /// The accumulated milliseconds of the newest backup, and the monotonic time since that count
+    /// was first seen. Manual backups repeat the count, so they do not restart the measurement.
     pub waited: (u64, Duration),
     /// Whether [`scrub`](crate::scrub()) has found damage in the newest chain.
     pub is_damaged: bool,
@@ -101,6 +102,7 @@ pub async fn save(
     let wanted = proto::message!(BackupFactsRequest {
         names_history: store.encrypts() || options.scheduled.is_some(),
         wants_authorities: store.encrypts(),
+        compares_clocks: true,
     });
     let source = &Source::choose(cluster, wanted).await?;
     let previous = match options.scheduled {
@@ -127,7 +129,7 @@ pub async fn save(
         Some(contents) => contents,
         None => source.snapshot(data, progress).await?,
     };
-    extension.times = source.times(&contents).await?;
+    source.add_times(&contents, &mut extension).await?;
     let backup = describe(catalog.next_number(), kind, source, contents, data)?;
     let mut backup = Manifest { extension, ..backup };
     seal(store, source, &mut backup, (draft, &staged)).await?;
@@ -203,8 +205,9 @@ impl Predecessor<'_> {
         {
             manual.scheduled_ms = previous.scheduled_time().map(Timestamp::as_millisecond);
         }
-        let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == previous.number);
-        plan.extension.clock = previous.clock().after(waited.unwrap_or_default().1);
+        let clock = previous.clock();
+        let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == clock.elapsed_ms);
+        plan.extension.clock = clock.after(waited.unwrap_or_default().1);
         Ok(plan)
     }
 

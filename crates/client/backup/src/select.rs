@@ -4,6 +4,7 @@
 //! history, as `get --time` does. The times of the backups come from the machines that have saved
 //! them, so they decide only where no map does.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use base64::Engine;
@@ -48,6 +49,8 @@ pub struct Selection {
     pub warnings: Vec<String>,
     /// Whether a time has selected it, and a later backup starts another history.
     pub is_of_earlier_history: bool,
+    /// Whether it is the last backup before a time whose revision is unknown.
+    pub is_approximate: bool,
 }
 
 /// Consecutive backups of which each continues the one before.
@@ -85,6 +88,7 @@ impl Selection {
             backup,
             warnings: Vec::new(),
             is_of_earlier_history: false,
+            is_approximate: false,
         }
     }
 }
@@ -109,8 +113,7 @@ impl Catalog<'_> {
             RestorePoint::Revision(revision, last) => self.find_revision(revision, last).await?,
             RestorePoint::Time(time, last) => self.find_time(time, last).await?,
         };
-        let missing = || Error::new(format!("{} has no {point}", self.store.describe("")));
-        let mut selection = found.ok_or_else(missing)?;
+        let mut selection = found.ok_or_else(|| self.missing(point))?;
         if matches!(point, RestorePoint::Newest) {
             let earlier = overview.tips().iter().rev().nth(1);
             selection.warnings.extend(earlier.and_then(|tip| overview.lead_of(tip)));
@@ -118,6 +121,10 @@ impl Catalog<'_> {
         selection.warnings.extend(overview.unread);
         selection.warnings.extend(self.suspicion(&selection.backup).await);
         Ok(selection)
+    }
+
+    fn missing(&self, point: RestorePoint) -> Error {
+        Error::new(format!("{} has no {point}", self.store.describe("")))
     }
 
     /// A warning if a later backup records that this one's member was corrupt.
@@ -175,6 +182,9 @@ impl Catalog<'_> {
         time: Timestamp,
         last: Option<u64>,
     ) -> Result<Option<Selection>, Error> {
+        if let Some(number) = last.filter(|number| !self.numbers.contains(number)) {
+            return Err(self.missing(RestorePoint::Number(number)));
+        }
         let (backups, damage) = self.manifests_up_to(last).await?;
         let mut histories = Vec::new();
         for backups in self.histories(&backups) {
@@ -186,25 +196,34 @@ impl Catalog<'_> {
         let at = if last.is_some() { newest } else { history_at(&histories, time)? };
         let History { backups: history, times } = &histories[at];
         let lookup = times.revision_of_date(time.as_second());
-        let selection = match (history.iter().rfind(|it| it.time == time), lookup) {
-            (Some(backup), _) => Some(Selection::whole(backup.clone())),
-            (None, Ok(revision)) => Some(self.find_mapped(&histories[at], time, revision).await?),
-            (None, Err(AmbiguousTime { cause, .. })) => {
-                let previous = last_before(history, time)?;
-                let after = previous.map_or(0, |previous| previous.number);
+        let mut selection = match (history.iter().rfind(|it| it.time == time), lookup) {
+            (Some(backup), _) => Selection::whole(backup.clone()),
+            (None, Ok(revision)) => match earlier_choice(&backups, time) {
+                Some(error) if revision < history[0].oldest_revision => return Err(error),
+                _ => self.find_mapped(&histories[at], time, revision).await?,
+            },
+            (None, Err(ambiguous)) => {
+                let previous = last_before(history, time);
+                let after = previous.iter().flatten().next().map_or(0, |it| it.number);
                 let next = backups.iter().find(|backup| backup.number > after);
                 let skipped = after..next.map_or(u64::MAX, |next| next.number);
                 if let Some((_, error)) = damage.into_iter().find(|it| skipped.contains(&it.0)) {
                     return Err(error);
                 }
-                if !matches!(cause, Ambiguity::BeforeStart | Ambiguity::AfterEnd) {
-                    let why = "the revision at that time is unknown, or was compacted";
-                    return Err(choice(why, previous.into_iter().chain(next)));
+                if !matches!(ambiguous.cause, Ambiguity::BeforeStart | Ambiguity::AfterEnd) {
+                    return Err(histories[at].revision_choice(time, &ambiguous));
                 }
-                self.approximate(previous)?
+                match previous? {
+                    Some(previous) => self.approximate(previous)?,
+                    None => return earlier_choice(&backups, time).map_or(Ok(None), Err),
+                }
             }
         };
-        Ok(selection.map(|it| Selection { is_of_earlier_history: at < newest, ..it }))
+        selection.is_of_earlier_history = at < newest;
+        // The times after a backup come from the member that has saved the next one.
+        let sources = history.iter().skip_while(|it| it.number < selection.backup.number).take(2);
+        selection.warnings.extend(sources.filter_map(skew_warning).take(1));
+        Ok(Some(selection))
     }
 
     /// Finds a backup with the revision that the map has for the start of a time's second.
@@ -236,8 +255,8 @@ impl Catalog<'_> {
     }
 
     /// Selects the last backup before a time, because no later state is known.
-    fn approximate(&self, backup: Option<&Manifest>) -> Result<Option<Selection>, Error> {
-        let Some(backup @ Manifest { number, time, .. }) = backup else { return Ok(None) };
+    fn approximate(&self, backup: &Manifest) -> Result<Selection, Error> {
+        let Manifest { number, time, .. } = backup;
         if self.is_before_gap(*number) {
             return Err(Error::new(format!(
                 "the backups of that time have expired, and backup {number} may be of another \
@@ -246,7 +265,7 @@ impl Catalog<'_> {
         }
         let why = "the backups of its history have no times for later writes";
         let warnings = vec![format!("using backup {number} of {time:.3}, because {why}")];
-        Ok(Some(Selection { warnings, ..Selection::whole(backup.clone()) }))
+        Ok(Selection { warnings, is_approximate: true, ..Selection::whole(backup.clone()) })
     }
 
     /// The intact manifests up to a number, and the numbers and errors of the damaged ones.
@@ -296,7 +315,8 @@ impl fmt::Display for RestorePoint {
             Self::Newest => write!(f, "backup"),
             Self::Number(number) => write!(f, "backup {number}"),
             Self::Revision(revision, None) => {
-                write!(f, "backup with revision {revision} in its newest history; add a number")
+                let hint = "for an earlier one, add a number to a restore or a rollback";
+                write!(f, "backup with revision {revision} in its newest history; {hint}")
             }
             Self::Revision(revision, Some(number)) => {
                 write!(f, "backup with revision {revision} up to backup {number}")
@@ -313,6 +333,24 @@ impl History<'_> {
 
     fn last(&self) -> &Manifest {
         &self.backups[self.backups.len() - 1]
+    }
+
+    /// An error that offers the revisions next to an ambiguous time, and the backups near them.
+    fn revision_choice(&self, time: Timestamp, ambiguous: &AmbiguousTime) -> Error {
+        let AmbiguousTime { cause, nearest } = ambiguous;
+        let revisions = Vec::from_iter(nearest.iter().map(|sample| {
+            let time = Timestamp::from_second(sample.second).expect("a map has only valid times");
+            format!("{} ({time})", sample.revision)
+        }));
+        let why = format!(
+            "{time:.0} {}; the nearest revisions are {}",
+            cause.description(),
+            revisions.join(" and ")
+        );
+        let positions = BTreeSet::from_iter(
+            nearest.iter().map(|it| self.backups.partition_point(|at| at.revision < it.revision)),
+        );
+        choice(&why, positions.into_iter().filter_map(|at| self.backups.get(at)))
     }
 
     /// Whether it had a backup at this time, or a revision that the history before it lacks. An
@@ -359,6 +397,25 @@ fn last_before(history: &[Manifest], time: Timestamp) -> Result<Option<&Manifest
     Ok(found.map(|at| &history[at]))
 }
 
+/// An error that offers the backups around a time, if the selected history begins after it.
+fn earlier_choice(backups: &[Manifest], time: Timestamp) -> Option<Error> {
+    let at = backups.iter().rposition(|backup| backup.time <= time)?;
+    // Two writers take turns, so these include a backup of each from before and after the time.
+    let around = backups[at.saturating_sub(1)..].iter().take(4);
+    Some(choice("the history of that backup begins after that time", around))
+}
+
+fn skew_warning(backup: &Manifest) -> Option<String> {
+    let ahead_s = backup.extension.clock_ahead_s?;
+    let direction = if ahead_s > 0 { "ahead of" } else { "behind" };
+    Some(format!(
+        "times follow the clock of the member that backup {} is from, which was {}s {direction} \
+         other machines",
+        backup.number,
+        ahead_s.unsigned_abs()
+    ))
+}
+
 fn joined_times(history: &[Manifest]) -> Result<TimeMap, Error> {
     let decode = |backup: &Manifest| match STANDARD.decode(&backup.extension.times) {
         Ok(bytes) => Ok(TimeMap::decode(&bytes)),
@@ -371,7 +428,8 @@ fn joined_times(history: &[Manifest]) -> Result<TimeMap, Error> {
 fn choice<'a>(why: &str, candidates: impl Iterator<Item = &'a Manifest>) -> Error {
     let lines = candidates.take(CANDIDATES_MAX).map(|backup| {
         let Manifest { number, time, oldest_revision, revision, .. } = backup;
-        format!("\n  backup {number}: {time:.3}, revisions {oldest_revision} to {revision}")
+        let (revisions, writer) = (format!("{oldest_revision} to {revision}"), backup.writer());
+        format!("\n  backup {number}: {time:.3}, revisions {revisions}, from {writer}")
     });
     Error::new(format!("{why}; select a backup or a revision:{}", lines.collect::<String>()))
 }

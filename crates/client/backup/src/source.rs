@@ -16,12 +16,12 @@ use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use recovery::ledger::BackupLedger;
 use recovery::succession::{Continuity, Provenance};
-use recovery::times::TimeMap;
+use recovery::times::{TOLERANCE_S, TimeMap};
 use tokio::time::timeout;
 
 use crate::database::{Input, KEY, LEASE, Leases, Output, TOMBSTONE, revision_key};
 use crate::error::Error;
-use crate::manifest::{Manifest, Origin, Sample, sha256};
+use crate::manifest::{Extension, Manifest, Origin, Sample, sha256};
 use crate::pending::PendingFile;
 
 /// How long a watch may send nothing although the member has more changes. A watch has no timeout
@@ -187,11 +187,21 @@ impl Source {
         Ok(if is_unclear { Continuity::Unknown } else { Continuity::Differs })
     }
 
-    /// The times of the revisions in a data file, as a manifest stores them.
-    pub(crate) async fn times(&self, contents: &Contents) -> Result<String, Error> {
-        let map =
-            TimeMap::decode(&self.client.revision_times().await?.unwrap_or_default().time_map);
-        Ok(STANDARD.encode(map.slice(contents.oldest_revision..=contents.revision).as_bytes()))
+    /// Adds the times of the revisions in a data file, and any doubt about the member's clock.
+    pub(crate) async fn add_times(
+        &self,
+        contents: &Contents,
+        extension: &mut Extension,
+    ) -> Result<(), Error> {
+        let sent_s = Timestamp::now().as_second();
+        let Some(times) = self.client.revision_times().await? else { return Ok(()) };
+        let own_s = times.now_seconds.min(Timestamp::now().as_second()).max(sent_s);
+        let offsets = [self.facts.clock_ahead_seconds, times.now_seconds.saturating_sub(own_s)];
+        extension.clock_ahead_s = offsets.into_iter().find(|it| it.saturating_abs() > TOLERANCE_S);
+        let revisions = contents.oldest_revision..=contents.revision;
+        extension.times =
+            STANDARD.encode(TimeMap::decode(&times.time_map).slice(revisions).as_bytes());
+        Ok(())
     }
 
     /// Writes a snapshot.

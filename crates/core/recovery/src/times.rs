@@ -69,6 +69,19 @@ pub enum Ambiguity {
 #[derive(Debug)]
 pub struct RevisionTimes(Vec<TimeSample>);
 
+impl Ambiguity {
+    /// The rest of a sentence that starts with the time.
+    #[must_use]
+    pub fn description(self) -> &'static str {
+        match self {
+            Self::BeforeStart => "is before the first recorded time",
+            Self::AfterEnd => "is after the last recorded time",
+            Self::Gap => "is ambiguous, because keys changed while no times were recorded",
+            Self::ClockJump => "is ambiguous, because the member's clock has jumped",
+        }
+    }
+}
+
 impl TimeSample {
     /// A sample that follows no jump.
     #[must_use]

@@ -13,7 +13,7 @@ use upkeep::question::{Answer, Question};
 
 use crate::exchange::json;
 use crate::pilot::{Heritage, Pilot, VOTERS_MAX, check_room, from_now, life};
-use crate::{drain, events, rotation, settings, users};
+use crate::{drain, events, member_reports, rotation, settings, users};
 
 #[async_trait]
 impl Autopilot for Pilot {
@@ -207,6 +207,8 @@ impl Autopilot for Pilot {
             true => json(&heritage(self)?),
             false => String::new(),
         };
+        let clock_ahead_seconds =
+            if request.compares_clocks { member_reports::clock_ahead_s(self).await } else { 0 };
         let state = self.handle.published();
         let ledger = state.backup_ledger().map_err(|fault| Status::data_loss(fault.to_string()))?;
         let timeline = state.saved_timeline().map(ToString::to_string);
@@ -222,6 +224,7 @@ impl Autopilot for Pilot {
             history: registry.history.clone(),
             restored_from: registry.restored_from.clone(),
             authorities: authorities,
+            clock_ahead_seconds: clock_ahead_seconds,
         }))
     }
 }

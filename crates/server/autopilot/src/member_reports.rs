@@ -1,6 +1,7 @@
 //! Asks all members for their settings and certificates, over the peer port.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use axum::body::Body;
 use config::Config;
@@ -14,12 +15,15 @@ use urls::Url;
 
 use crate::exchange::{Contact, json, request};
 use crate::expiry::unix_seconds;
-use crate::pilot::{Pilot, profile};
+use crate::pilot::{Pilot, from_now, profile};
 
 pub(crate) const PATH: &str = "/autopilot/report";
 
 /// The most client certificates in a report, so that it fits into a response.
 const CLIENTS_MAX: usize = 4_000;
+
+/// How long a comparison of clocks waits for a member. A frozen one must not hold up a backup.
+const CLOCK_PATIENCE: Duration = Duration::from_millis(500);
 
 /// What a member reports about itself.
 #[derive(Default, Deserialize, Serialize)]
@@ -40,6 +44,8 @@ pub(crate) struct MemberReport {
     pub(crate) own_keys: BTreeSet<String>,
     /// The public keys of the peers that are connected to it.
     pub(crate) peer_keys: BTreeSet<String>,
+    /// Its Unix time. Releases up to 0.1.4 do not report it.
+    now_seconds: Option<i64>,
 }
 
 /// The client certificate of an open connection.
@@ -66,12 +72,32 @@ struct ReportRequest {
 
 /// Asks the members in the order of their names. Each checks the `proposed` shared settings.
 pub(crate) async fn all(pilot: &Pilot, proposed: Option<&Variables>) -> MemberReports {
+    // The check of a bucket can take a while.
+    let patience = 3 * pilot.config.election_timeout
+        + proposed.map(|_| pilot.config.request_timeout()).unwrap_or_default();
+    all_within(pilot, proposed, patience).await
+}
+
+/// How many seconds this member's clock is ahead of at least half of the members that respond.
+pub(crate) async fn clock_ahead_s(pilot: &Pilot) -> i64 {
+    let sent_s = from_now(Duration::ZERO);
+    let reports = all_within(pilot, None, CLOCK_PATIENCE).await;
+    let received_s = from_now(Duration::ZERO);
+    let times = reports.into_iter().filter_map(|(_, report)| report.ok()?.now_seconds);
+    let mut offsets =
+        Vec::from_iter(times.map(|time| time.min(received_s).max(sent_s).saturating_sub(time)));
+    offsets.sort_by_key(|offset| offset.unsigned_abs());
+    offsets.get(offsets.len() / 2).copied().unwrap_or_default()
+}
+
+async fn all_within(
+    pilot: &Pilot,
+    proposed: Option<&Variables>,
+    patience: Duration,
+) -> MemberReports {
     let config = &pilot.config;
     let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
         .with_connect_timeout(config.connect_timeout());
-    // The check of a bucket can take a while.
-    let patience = 3 * config.election_timeout
-        + proposed.map(|_| config.request_timeout()).unwrap_or_default();
     let mut members = Vec::from_iter(pilot.cluster().1.current.values().cloned());
     members.sort_by(|one, other| one.name.cmp(&other.name));
     let ask = |member: Member| async move {
@@ -128,8 +154,8 @@ async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Sta
     // This catches up if possible. Without a quorum, the report still shows what the member uses.
     pilot.has_quorum().await;
     let effective = pilot.effective_config().map_err(Status::internal)?;
-    let mut report =
-        MemberReport { settings: effective.live_settings(), ..MemberReport::default() };
+    let (settings, now_seconds) = (effective.live_settings(), Some(from_now(Duration::ZERO)));
+    let mut report = MemberReport { settings, now_seconds, ..MemberReport::default() };
     if let Some(proposed) = &asked.proposed {
         report.objection = check_settings(pilot, &effective, proposed).await.err();
     }

@@ -13,6 +13,7 @@ use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
 use crate::disk_full::Disk;
 use crate::doctor::Report;
 use crate::doctor::members::set_faults;
+use crate::inspect::recorded_time;
 use crate::stale_logs::copy;
 use crate::timelines::{force, wait_for_timeline};
 
@@ -116,7 +117,7 @@ fn pruning_does_not_make_a_revision_or_a_time_select_the_abandoned_history() {
     roll_back(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
     force(&mut cluster.members[0]);
     (0..2).for_each(|_| drop(etcdctl.run(&["put", "filler", "current"])));
-    crate::inspect::recorded_time(&etcdctl);
+    recorded_time(&etcdctl);
     let time = format!("--time={}", etcdctl.json(&save[..3])["time"].as_str().unwrap());
     assert!(etcdctl.run(&save).contains("Deleted backups: 1"));
     for (point, file) in [(&*time, format!("{file}-time")), ("--rev=3", format!("{file}-rev"))] {
@@ -132,13 +133,13 @@ fn a_time_before_a_force_selects_the_backups_that_the_survivor_lacks() {
     let [target, file] =
         ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
     let (save, mut time) = (["backup", "save", &target], String::new());
-    crate::inspect::recorded_time(&etcdctl);
+    recorded_time(&etcdctl);
     roll_back(&mut cluster.members[0], &etcdctl, || {
         let saved = etcdctl.json(&save)["time"].as_str().unwrap().parse::<Timestamp>().unwrap();
         time = format!("--time={}", saved + Duration::from_millis(1));
     });
     force(&mut cluster.members[0]);
-    crate::inspect::recorded_time(&etcdctl);
+    recorded_time(&etcdctl);
     etcdctl.run(&save);
 
     let at_time = etcdctl.run(&["backup", "verify", &target, &time]);
@@ -148,6 +149,58 @@ fn a_time_before_a_force_selects_the_backups_that_the_survivor_lacks() {
     let get = ["get", "k", "--snapshot", &target, &time];
     let said = Command::new(&etcdctl.path).args(get).output().unwrap().stderr;
     assert!(String::from_utf8_lossy(&said).contains("of backup 1\n"), "{said:?}");
+}
+
+#[test]
+fn a_rollback_by_time_finds_the_writes_that_a_disk_has_lost() {
+    for is_forced in [false, true] {
+        let mut cluster = Cluster::start(1);
+        wait_for_timeline(&mut cluster);
+        let etcdctl = cluster.own_etcdctl().patient();
+        let [target, plan] =
+            ["backups", "plan"].map(|it| cluster.path().join(it).display().to_string());
+        let (save, mut time) = (["backup", "save", &target], String::new());
+        recorded_time(&etcdctl);
+        roll_back(&mut cluster.members[0], &etcdctl, || {
+            time = recorded_time(&etcdctl);
+            harness::until("the second has ended", || recorded_time(&etcdctl) > time);
+            etcdctl.run(&save);
+        });
+        if is_forced {
+            force(&mut cluster.members[0]);
+        }
+        recorded_time(&etcdctl);
+        (0..3).for_each(|_| drop(etcdctl.run(&["put", "filler", "later"])));
+        etcdctl.run(&[&save[..], &["--new-cluster"]].concat());
+
+        let rollback =
+            ["rollback", "filler", "-y", "--from-backup", &target, "--time", &time, "--plan-file"];
+        let rollback = [&rollback[..], &[&plan]].concat();
+        assert!(etcdctl.attempt(&rollback).unwrap_err().contains("pass --other-history"));
+        etcdctl.run(&[&rollback[..], &["--other-history"]].concat());
+        assert_eq!(etcdctl.run(&["get", "filler"]), "filler\nlost\n");
+    }
+}
+
+#[test]
+fn a_restore_by_time_warns_if_the_saving_member_had_another_time_than_its_peers() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    set_faults(&mut cluster, 0, &["FAULT_CLOCK_AHEAD_S=-600"]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().patient();
+    for (member, ahead_s) in [(0, "-600"), (1, "0")] {
+        let [target, file] = ["backups", "file"]
+            .map(|it| cluster.path().join(format!("{it}-{member}")).display().to_string());
+        let endpoint = format!("--endpoints={}", cluster.members[member].client_url);
+        // A member that saves by itself has no other clock than those of its peers.
+        let mut save = Command::new(&etcdctl.path);
+        save.env("LD_PRELOAD", cluster.path().join("machine.so"));
+        save.env("FAULT_CLOCK_AHEAD_S", ahead_s).args(["backup", "save", &target, &endpoint]);
+        integration::succeed(&mut save);
+        let restore = ["backup", "restore", &target, &file, "--time=2999-01-01T00:00:00Z"];
+        let said = String::from_utf8(etcdctl.output(&restore, "").stderr).unwrap();
+        assert_eq!(said.contains("s behind other machines"), member == 0, "{said}");
+    }
 }
 
 #[test]
@@ -162,6 +215,8 @@ fn a_time_during_a_drill_needs_a_number_even_without_holds() {
     let [target, file] = ["backups", "file"].map(|it| drill.path().join(it).display().to_string());
     let times = [&production, &drill, &drill, &production].map(|cluster| {
         let etcdctl = cluster.own_etcdctl().patient();
+        let revision = etcdctl.json(&["put", "key", "value"])["header"]["revision"].to_string();
+        etcdctl.run(&["compaction", &revision]);
         let saved = etcdctl.json(&["backup", "save", &target, "--new-cluster"]);
         saved["time"].as_str().unwrap().parse::<Timestamp>().unwrap()
     });
@@ -169,6 +224,13 @@ fn a_time_during_a_drill_needs_a_number_even_without_holds() {
         let time = format!("--time={}", *time + Duration::from_millis(1));
         let restored = drill.own_etcdctl().attempt(&["backup", "restore", &target, &file, &time]);
         assert!(restored.unwrap_err().contains("  backup 4:"));
+    }
+    let time = format!("--time={}", times[0] + Duration::from_millis(1));
+    let first = format!(", from {}\n  backup 2:", production.members[0].peer_url);
+    for (number, expected) in [("--number=4", &*first), ("--number=9", "has no backup 9")] {
+        let restore = ["backup", "restore", &target, &file, &time, number];
+        let error = drill.own_etcdctl().attempt(&restore).unwrap_err();
+        assert!(error.contains(expected), "{error}");
     }
 }
 
@@ -178,11 +240,11 @@ fn a_backup_from_a_clock_that_is_behind_misleads_no_restore_and_no_retention() {
     set_faults(&mut cluster, 0, &[]);
     let etcdctl = cluster.own_etcdctl().patient();
     let target = &cluster.path().join("backups").display().to_string();
-    crate::inspect::recorded_time(&etcdctl);
+    recorded_time(&etcdctl);
     etcdctl.run(&["backup", "save", target]);
     etcdctl.run(&["put", "k", "good"]);
-    let time = crate::inspect::recorded_time(&etcdctl);
-    let later = || crate::inspect::recorded_time(&etcdctl) > time;
+    let time = recorded_time(&etcdctl);
+    let later = || recorded_time(&etcdctl) > time;
     harness::until("the second has ended", later);
     etcdctl.run(&["put", "k", "bad"]);
     let mut save = Command::new(&etcdctl.path);

@@ -158,6 +158,18 @@ fn manual_backups_of_a_copy_do_not_postpone_those_of_the_original() {
 }
 
 #[test]
+fn backups_expire_although_manual_ones_are_saved_in_each_interval() {
+    let [target, _] = Target::plain_and_encrypted();
+    let (_cluster, etcdctl) = target.start(1);
+    let first = Path::new(&target.path).join("backup-0000000001.json");
+    eventually(PATIENCE, "the first backup to expire", || {
+        // One of two concurrent saves fails.
+        let saved = etcdctl.attempt(&["backup", "save", &target.path]);
+        if first.exists() { Err(format!("{saved:?}")) } else { Ok(()) }
+    });
+}
+
+#[test]
 fn a_forced_survivor_warns_that_the_backups_are_ahead() {
     for (target, asks_doctor) in Target::plain_and_encrypted().iter().zip([false, true]) {
         let (mut cluster, _) = target.start(3);

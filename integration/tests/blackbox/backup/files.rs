@@ -113,7 +113,7 @@ fn damaged_files_are_named_and_nothing_is_left_behind() {
 }
 
 #[test]
-fn a_slow_backup_has_the_time_of_its_content_and_its_duration_counts_for_retention() {
+fn a_slow_backup_has_the_time_of_its_content() {
     let (mut site, release) = (Site::start(), Arc::new(Once::new()));
     put_megabytes(&site.cluster.members[0], 0..8);
     site.ctl.endpoints = vec![stall_responses(&site.cluster.endpoints()[0], 4 << 20, &release)];
@@ -123,11 +123,6 @@ fn a_slow_backup_has_the_time_of_its_content_and_its_duration_counts_for_retenti
     release.call_once(|| ());
     assert!(saving.wait(PATIENCE).expect("it exits").success(), "{}", saving.tail(5));
     site.backup(&format!("restore restored.db --time={during}"));
-
-    let manifest = fs::read(site.path("backups/backup-0000000001.json")).expect("it was saved");
-    let clock = &objects(&manifest)[0]["extension"]["clock"];
-    assert_ne!(clock["elapsed_ms"].as_u64().expect("it is a number"), 0);
-    assert_eq!(clock["chain_began_ms"], clock["elapsed_ms"], "the new chain has no age yet");
 }
 
 fn wait_for_download(site: &Site) {

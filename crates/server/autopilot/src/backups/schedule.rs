@@ -140,7 +140,7 @@ impl Schedule {
     async fn round(&self, services: Services) -> Result<Option<Duration>, String> {
         let (overview, own) = self.survey().await?;
         let newest = overview.newest();
-        let waited = newest.map_or_else(Default::default, |it| (it.number, self.waited(it)));
+        let waited = newest.map(|it| (it.clock().elapsed_ms, self.waited(it))).unwrap_or_default();
         let was_damaged =
             newest.is_some_and(|it| self.target.lock().damaged == Some(it.chain_number()));
         let due_in = own.as_ref().and_then(|own| self.due_in(own).or_else(|| self.pause(own)));
@@ -223,9 +223,9 @@ impl Schedule {
         Ok((overview, Some(own)))
     }
 
-    /// The time for which a backup has been the newest.
+    /// The time since the clock of the newest backup has last advanced.
     fn waited(&self, newest: &Manifest) -> Duration {
-        self.target.lock().timer.observe(newest.number, self.began.elapsed())
+        self.target.lock().timer.observe(newest.clock().elapsed_ms, self.began.elapsed())
     }
 
     /// The time until the backup after this one.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use backup::RestorePoint;
+use backup::{RestorePoint, Selection, Store};
 use bytes::Bytes;
 use client::{Client, Consistency, Get, Reason};
 use recovery::{Timeline, TimelineRelation};
@@ -173,50 +173,49 @@ fn open_backup(
     let last =
         call.flags.given("number").then(|| number(call, "number", 1..=i64::MAX)).transpose()?;
     let now = member.as_ref().map(|it| it.now_seconds);
-    let revision = time.map_or(Ok(revision), |time| {
-        let saved = time.in_backups(call, &store, last, now);
+    let chosen = match time.map(|time| (time, time.in_backups(call, &store, last, now))) {
+        None => select_revision(call, &store, revision, last)?,
+        Some((_, Ok(chosen))) => chosen,
         // The members can fill a gap, because the check below proves that the revision is theirs.
-        if !saved.as_ref().is_ok_and(|it| it.revision.is_ok())
-            && now.is_some()
-            && !call.flags.bool("other-history")
-            && let live = time.in_cluster(call, &cluster)?
-            && live.revision.is_ok()
-        {
-            return live.report();
+        Some((time, Err(failure))) => {
+            let may_ask = now.is_some() && !call.flags.bool("other-history");
+            let live = may_ask.then(|| time.in_cluster(call, &cluster)).transpose()?;
+            let revision = live.filter(|it| it.revision.is_ok()).ok_or(failure)?.report()?;
+            select_revision(call, &store, revision, last)?
         }
-        if !saved.as_ref().is_ok_and(|it| it.revision.is_ok())
-            && last.is_none()
-            && let Some(chosen) = time.in_earlier_history(call, &store)?
-        {
-            let flags = format!("--number {} --rev {}", chosen.backup.number, chosen.revision);
-            let why =
-                format!("that time is before the newest history in the backups; pass {flags}");
-            return Err(Failure::new(Exit::Error, why));
-        }
-        saved?.report()
-    })?;
-    let point = match revision {
-        0 => last.map_or(RestorePoint::Newest, RestorePoint::Number),
-        _ => RestorePoint::Revision(revision, last),
     };
-    let chosen = call.wait(backup::select(&store, point))?.map_err(|error| {
-        Failure::new(
-            Exit::Error,
-            format!("{error}; `etcdctl backup list` shows the saved revisions"),
-        )
-    })?;
-    chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-    let (point, revision, chosen) = (chosen.point(), chosen.revision, chosen.backup);
+    let (point, revision, is_earlier, chosen) =
+        (chosen.point(), chosen.revision, chosen.is_of_earlier_history, chosen.backup);
 
     let key = if readable_key.is_empty() { Bytes::from_static(&[0]) } else { readable_key.clone() };
     let header = call.answer(cluster.get(Get::new(key).count_only()))?.header.unwrap_or_default();
     let timeline: Timeline = member.unwrap_or_default().timeline.parse()?;
     let is_own_past = match timeline.compare(chosen.timeline()).differs() {
         true => timeline.fork_point(chosen.timeline()) >= Some(revision),
-        false => chosen.cluster_id() == format!("{:x}", header.cluster_id),
+        // A rolled-back disk keeps its timeline and its cluster ID.
+        false => !is_earlier && chosen.cluster_id() == format!("{:x}", header.cluster_id),
     };
     require_own_past(call, is_own_past, &format!("revision {revision} in these backups"))?;
     Ok((offline::open_backup(call.runtime()?, &store, point)?, revision))
+}
+
+/// Selects a revision among the backups up to `last`; 0 means their newest.
+fn select_revision(
+    call: &Call,
+    store: &Store,
+    revision: i64,
+    last: Option<u64>,
+) -> Result<Selection, Failure> {
+    let point = match revision {
+        0 => last.map_or(RestorePoint::Newest, RestorePoint::Number),
+        _ => RestorePoint::Revision(revision, last),
+    };
+    let chosen = call.wait(backup::select(store, point))?.map_err(|error| {
+        let hint = "`etcdctl backup list` shows the saved revisions";
+        Failure::new(Exit::Error, format!("{error}; {hint}"))
+    })?;
+    chosen.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    Ok(chosen)
 }
 
 /// Checks that a revision of a snapshot is in the cluster's past; 0 means its newest.
