@@ -11,7 +11,7 @@ use autopilot::{Pilot, VOTERS_MAX, backups, certificates, enrolment, lineage, ma
 use backup::Manifest;
 use client::{Client, Reason};
 use cmdline::flags::{Flag, FlagType};
-use member::{Config, Member, RestoreConfig};
+use member::{Config, Member};
 use pki::{Authorities, Authority, CaState, ClusterCache, Credential, Keyring, MachineDir};
 use proto::autopilotpb::TokenCreateRequest;
 use services::{Autopilot, Caller};
@@ -362,20 +362,17 @@ fn report(
     token: &str,
 ) -> Result<(), String> {
     let what = match source {
-        Some(Source { backup, is_snapshot: true, restore, .. }) => {
-            format!(
-                "Restored revision {} of the snapshot",
-                restore.revision.unwrap_or(backup.revision)
-            )
+        Some(Source { revision, is_snapshot: true, .. }) => {
+            format!("Restored revision {revision} of the snapshot")
         }
-        Some(Source {
-            backup, restore: RestoreConfig { revision: Some(revision), .. }, ..
-        }) => {
+        Some(Source { backup, revision, restore, .. })
+            if restore.revision.is_some() || restore.time.is_some() =>
+        {
             format!("Restored revision {revision} from backup {}", backup.number)
         }
         // The backup itself may be from after that time.
-        Some(Source { backup, .. }) if site.flags.given("time") => {
-            format!("Restored backup {}, with revision {}", backup.number, backup.revision)
+        Some(Source { backup, revision, .. }) if site.flags.given("time") => {
+            format!("Restored backup {}, with revision {revision}", backup.number)
         }
         Some(Source { backup: Manifest { number, time, .. }, .. }) => {
             format!("Restored backup {number} of {time:.0}")

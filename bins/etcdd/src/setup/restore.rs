@@ -1,7 +1,7 @@
 //! What `etcdd init --restore` takes from the backups, and checks in them.
 
 use autopilot::{Heritage, backups};
-use backup::Manifest;
+use backup::{Manifest, RestorePoint};
 use member::{BackupConfig, Config, RestoreConfig};
 use pki::Credential;
 use proto::autopilotpb::Registry;
@@ -13,6 +13,8 @@ use super::site::{MemberFlags, Site, say};
 pub(super) struct Source {
     pub(super) config: BackupConfig,
     pub(super) backup: Manifest,
+    /// The revision that is restored from that backup.
+    pub(super) revision: i64,
     pub(super) newest: Manifest,
     pub(super) restore: RestoreConfig,
     /// Whether it is a snapshot file. That says nothing about where the backups go.
@@ -62,11 +64,14 @@ pub(super) async fn examine_backups(
         ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
     restore.time = flags.given("time").then(|| flags.string("time").to_owned());
     (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
-    let selection = backup::select(&store, backups::restore_point(&restore)?).await?;
-    let backup = selection.backup.clone();
+    let point = backups::restore_point(&restore)?;
+    let selection = backup::select(&store, point).await?;
+    let (backup, revision) = (selection.backup.clone(), selection.revision);
     // The source's cluster may add a backup meanwhile, and a relative time moves on.
-    if restore.time.take().is_some() {
-        restore.revision = Some(selection.revision).filter(|it| *it != backup.revision);
+    if let (RestorePoint::Time(time, _), Some(_)) = (point, &selection.before_time) {
+        restore.time = Some(time.to_string());
+    } else if restore.time.take().is_some() {
+        restore.revision = Some(revision).filter(|it| *it != backup.revision);
         selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     }
     restore.number = Some(backup.number.cast_signed());
@@ -86,7 +91,7 @@ pub(super) async fn examine_backups(
         .find(|text| !text.is_empty());
     let heritage = sealed.as_deref().map(serde_json::from_str).transpose();
     let heritage = heritage.map_err(|_| "the authorities in the backup are malformed")?;
-    Ok(Some(Source { config, backup, newest, restore, is_snapshot, heritage }))
+    Ok(Some(Source { config, backup, revision, newest, restore, is_snapshot, heritage }))
 }
 
 /// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
@@ -180,7 +185,7 @@ pub(super) fn update_registry(
 pub(super) fn report_consequences(source: &Source) -> Result<(), String> {
     say("Former machines may have newer data. Before one joins, stop its member, and move its \
          data directory away.")?;
-    if source.backup.number != source.newest.number {
+    if source.backup.number != source.newest.number || source.restore.time.is_some() {
         say("Warning: later revocations, and changes to users and roles, may be undone.")?;
     }
     Ok(())

@@ -83,6 +83,9 @@ pub(crate) struct Extension {
 pub(crate) struct ManualSave {
     /// The Unix time of the last scheduled backup of its history.
     pub(crate) scheduled_ms: Option<i64>,
+    /// Whether `--new-cluster` has saved this backup, or a manual one before it.
+    #[serde(default)]
+    pub(crate) is_confirmed: bool,
 }
 
 /// Why the content of a file is no manifest.
@@ -236,6 +239,12 @@ impl Manifest {
         Timestamp::from_millisecond(manual.scheduled_ms?).ok()
     }
 
+    /// Whether a member or `--new-cluster` has chosen the target for this history. A timer's
+    /// command also saves into the empty mount point of a missing disk.
+    pub fn confirms_target(&self) -> bool {
+        self.extension.manual.is_none_or(|it| it.scheduled_ms.is_some() || it.is_confirmed)
+    }
+
     /// Whether a later backup records that this one's member was found corrupt, or was repaired.
     pub fn is_distrusted_by(&self, later: &Self) -> bool {
         later.provenance().distrusts(self.provenance(), self.origin.raft_index)
@@ -304,6 +313,16 @@ impl Manifest {
         }
         let extension = envelope.extension.map(serde_json::from_value).transpose()?;
         Ok(Self { extension: extension.unwrap_or_default(), ..envelope.backup })
+    }
+}
+
+impl Origin {
+    /// Whether both have the same users, v2 data, limits and registry. Those have no revisions.
+    pub(crate) fn has_settings_of(&self, other: &Self) -> bool {
+        self.auth == other.auth
+            && self.v2_index == other.v2_index
+            && self.limits_sha256 == other.limits_sha256
+            && self.registry_version == other.registry_version
     }
 }
 

@@ -99,11 +99,19 @@ pub(crate) async fn merge(
 ) -> Result<Restored, Error> {
     let RestoreOptions { point, lease_ttl_s, progress, .. } = options;
     let catalog = Catalog::read(store).await?;
-    let Selection { backup, revision, warnings, .. } = catalog.select(point).await?;
+    let Selection { backup, revision, mut warnings, before_time, .. } =
+        catalog.select(point).await?;
     let chain = catalog.chain(backup.clone()).await?;
     progress(1, chain.len());
     let snapshot = store.open(&chain[0]).await?;
-    let mut buckets = BTreeSet::from_iter(snapshot.reader.buckets()?);
+    let earlier = match &before_time {
+        Some(before) => {
+            Some(open_earlier(&catalog, before, (&backup, revision), &mut warnings).await?)
+        }
+        None => None,
+    };
+    let settings = earlier.as_ref().map_or(&snapshot, |(snapshot, _)| snapshot);
+    let mut buckets = BTreeSet::from_iter(settings.reader.buckets()?);
     buckets.extend([KEY, LEASE, META].map(Bytes::from_static));
 
     let mut output = Output::new(file)?;
@@ -120,6 +128,7 @@ pub(crate) async fn merge(
                 continue;
             }
             LEASE => {
+                history.earlier_leases.extend(earlier.iter().flat_map(|it| it.1.clone()));
                 unknown_leases = history.add_missing_leases(lease_ttl_s);
                 output.put_leases(&history.leases).await?;
                 continue;
@@ -133,16 +142,16 @@ pub(crate) async fn merge(
             b"auth" if auth == Auth::Disabled => Some((&b"authEnabled"[..], vec![0])),
             _ => None,
         };
+        let source = if bucket == META { &snapshot } else { settings };
         let Some((name, replaced)) = replacement else {
-            for record in snapshot.reader.records(&bucket)? {
+            for record in source.reader.records(&bucket)? {
                 let (key, value) = record?;
                 output.put(&key, &value).await?;
             }
             continue;
         };
         // These buckets are small: a member keeps them in memory.
-        let mut records =
-            snapshot.reader.records(&bucket)?.collect::<Result<BTreeMap<_, _>, _>>()?;
+        let mut records = source.reader.records(&bucket)?.collect::<Result<BTreeMap<_, _>, _>>()?;
         records.insert(Bytes::from(name), Bytes::from(replaced));
         for (key, value) in records {
             output.put(&key, &value).await?;
@@ -150,6 +159,34 @@ pub(crate) async fn merge(
     }
     output.finish().await?;
     Ok(Restored { backup, revision, unknown_leases, warnings })
+}
+
+/// The snapshot of a backup's chain, and the leases of the backup itself. They replace those of the
+/// `later` backup, from which a revision is restored.
+async fn open_earlier(
+    catalog: &Catalog<'_>,
+    backup: &Manifest,
+    (later, revision): (&Manifest, i64),
+    warnings: &mut Vec<String>,
+) -> Result<(Input, Leases), Error> {
+    let Manifest { number, time, .. } = backup;
+    let advice =
+        format!("for those of backup {}, select it with revision {revision}", later.number);
+    warnings.push(format!(
+        "users, roles, limits, v2 data or cluster settings changed around that time, and are \
+         restored as in backup {number} of {time:.3}; {advice}"
+    ));
+    let opening = async {
+        let snapshot = catalog.store.open(&catalog.manifest(backup.chain_number()).await?).await?;
+        let leases = match backup.chain_number() == *number {
+            true => snapshot.leases()?,
+            false => catalog.store.open(backup).await?.leases()?,
+        };
+        Ok((snapshot, leases))
+    };
+    opening.await.map_err(|error: Error| {
+        Error::new(format!("cannot read the users of backup {number}: {error}; {advice}"))
+    })
 }
 
 /// Copies the versions of keys, and tracks which leases they need.

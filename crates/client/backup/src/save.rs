@@ -157,7 +157,8 @@ pub async fn save(
 
 impl BackupPlan {
     fn new(source: &Source, options: SaveOptions<'_>, kind: BackupKind) -> Self {
-        let manual = options.scheduled.is_none().then(ManualSave::default);
+        let manual = ManualSave { scheduled_ms: None, is_confirmed: options.allow_new_cluster };
+        let manual = options.scheduled.is_none().then_some(manual);
         let extension =
             Extension { provenance: source.provenance.clone(), manual, ..Extension::default() };
         Self { kind, hold: None, extension }
@@ -204,6 +205,7 @@ impl Predecessor<'_> {
             && plan.kind != BackupKind::NewHistory
         {
             manual.scheduled_ms = previous.scheduled_time().map(Timestamp::as_millisecond);
+            manual.is_confirmed |= previous.confirms_target();
         }
         let clock = previous.clock();
         let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == clock.elapsed_ms);

@@ -24,6 +24,9 @@ use crate::store::Store;
 /// The candidates that an error lists. More would not fit on a screen.
 const CANDIDATES_MAX: usize = 20;
 
+/// The advice before a list of backups. Commands that only read a target take no number.
+const SELECT_NUMBER: &str = "select a backup by its number, as with `backup restore --number`";
+
 /// The state of the cluster to restore.
 #[derive(Clone, Copy, Debug)]
 pub enum RestorePoint {
@@ -51,6 +54,9 @@ pub struct Selection {
     pub is_of_earlier_history: bool,
     /// Whether it is the last backup before a time whose revision is unknown.
     pub is_approximate: bool,
+    /// The last backup before a selected time, if `backup` is from after that time and has other
+    /// users or settings. A restore takes all but the keys from it.
+    pub before_time: Option<Manifest>,
 }
 
 /// Consecutive backups of which each continues the one before.
@@ -74,7 +80,7 @@ pub async fn times(store: &Store, last: Option<u64>) -> Result<TimeMap, Error> {
 }
 
 impl Selection {
-    /// A point that selects the same, even if backups are added.
+    /// A point that selects the same keys, even if backups are added.
     pub fn point(&self) -> RestorePoint {
         match self.revision == self.backup.revision {
             true => RestorePoint::Number(self.backup.number),
@@ -89,6 +95,7 @@ impl Selection {
             warnings: Vec::new(),
             is_of_earlier_history: false,
             is_approximate: false,
+            before_time: None,
         }
     }
 }
@@ -102,7 +109,7 @@ impl Catalog<'_> {
         };
         if overview.has_second_writer {
             return Err(Error::new(format!(
-                "two clusters have saved to {}; select a backup by its number:\n  {}",
+                "two clusters have saved to {}; {SELECT_NUMBER}:\n  {}",
                 self.store.describe(""),
                 overview.describe_writers().join("\n  ")
             )));
@@ -194,6 +201,7 @@ impl Catalog<'_> {
             return damage.into_iter().next().map_or(Ok(None), |(_, error)| Err(error));
         };
         let at = if last.is_some() { newest } else { history_at(&histories, time)? };
+        let is_trusted = histories[at].prefer_agreeing_clocks(time)?;
         let History { backups: history, times } = &histories[at];
         let lookup = times.revision_of_date(time.as_second());
         let mut selection = match (history.iter().rfind(|it| it.time == time), lookup) {
@@ -222,7 +230,7 @@ impl Catalog<'_> {
         selection.is_of_earlier_history = at < newest;
         // The times after a backup come from the member that has saved the next one.
         let sources = history.iter().skip_while(|it| it.number < selection.backup.number).take(2);
-        selection.warnings.extend(sources.filter_map(skew_warning).take(1));
+        selection.warnings.extend(sources.filter(|_| !is_trusted).filter_map(skew_warning).take(1));
         Ok(Some(selection))
     }
 
@@ -244,9 +252,16 @@ impl Catalog<'_> {
             if (backup.oldest_revision..=backup.revision).contains(&revision)
                 && (found.is_none() || self.is_complete(backup).await?)
             {
-                found = Some(Selection { revision, ..Selection::whole(backup.clone()) });
+                found = Some(backup);
             }
         }
+        let found = found.map(|backup| {
+            let is_before = |it: &&Manifest| it.number < backup.number && it.time <= time;
+            let before_time = (history.backups.iter().rfind(is_before))
+                .filter(|it| backup.time > time && !it.origin.has_settings_of(&backup.origin));
+            let before_time = before_time.cloned();
+            Selection { revision, before_time, ..Selection::whole(backup.clone()) }
+        });
         found.ok_or_else(|| {
             let at = history.backups.partition_point(|backup| backup.revision < revision);
             let why = format!("revision {revision} was current at that time, but no backup has it");
@@ -335,6 +350,18 @@ impl History<'_> {
         &self.backups[self.backups.len() - 1]
     }
 
+    /// Drops the times from members with a wrong clock, if the others have this time. Returns
+    /// whether they do.
+    fn prefer_agreeing_clocks(&mut self, time: Timestamp) -> Result<bool, Error> {
+        let agreeing = self.backups.iter().filter(|it| it.extension.clock_ahead_s.is_none());
+        let times = joined_times(agreeing)?;
+        let has_time = times.revision_of_date(time.as_second()).is_ok();
+        if has_time {
+            self.times = times;
+        }
+        Ok(has_time)
+    }
+
     /// An error that offers the revisions next to an ambiguous time, and the backups near them.
     fn revision_choice(&self, time: Timestamp, ambiguous: &AmbiguousTime) -> Error {
         let AmbiguousTime { cause, nearest } = ambiguous;
@@ -416,12 +443,12 @@ fn skew_warning(backup: &Manifest) -> Option<String> {
     ))
 }
 
-fn joined_times(history: &[Manifest]) -> Result<TimeMap, Error> {
+fn joined_times<'a>(history: impl IntoIterator<Item = &'a Manifest>) -> Result<TimeMap, Error> {
     let decode = |backup: &Manifest| match STANDARD.decode(&backup.extension.times) {
         Ok(bytes) => Ok(TimeMap::decode(&bytes)),
         Err(why) => Err(Error::new(format!("backup {} has invalid times: {why}", backup.number))),
     };
-    Ok(TimeMap::joined(&history.iter().map(decode).collect::<Result<Vec<_>, _>>()?))
+    Ok(TimeMap::joined(&history.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?))
 }
 
 /// An error that asks the user to choose among these backups.
@@ -431,5 +458,5 @@ fn choice<'a>(why: &str, candidates: impl Iterator<Item = &'a Manifest>) -> Erro
         let (revisions, writer) = (format!("{oldest_revision} to {revision}"), backup.writer());
         format!("\n  backup {number}: {time:.3}, revisions {revisions}, from {writer}")
     });
-    Error::new(format!("{why}; select a backup or a revision:{}", lines.collect::<String>()))
+    Error::new(format!("{why}; {SELECT_NUMBER}, also for a revision:{}", String::from_iter(lines)))
 }

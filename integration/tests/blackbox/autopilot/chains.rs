@@ -183,7 +183,7 @@ fn a_rollback_by_time_finds_the_writes_that_a_disk_has_lost() {
 }
 
 #[test]
-fn a_restore_by_time_warns_if_the_saving_member_had_another_time_than_its_peers() {
+fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_warns() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     set_faults(&mut cluster, 0, &["FAULT_CLOCK_AHEAD_S=-600"]);
     cluster.start_all();
@@ -201,6 +201,22 @@ fn a_restore_by_time_warns_if_the_saving_member_had_another_time_than_its_peers(
         let said = String::from_utf8(etcdctl.output(&restore, "").stderr).unwrap();
         assert_eq!(said.contains("s behind other machines"), member == 0, "{said}");
     }
+
+    let target = &cluster.path().join("backups-1").display().to_string();
+    let [wrong, right] = [0, 1].map(|at| Etcdctl {
+        endpoints: vec![cluster.members[at].client_url.clone()],
+        ..etcdctl.clone()
+    });
+    right.run(&["put", "k", "good"]);
+    let time = recorded_time(&right);
+    harness::until("the second has ended", || recorded_time(&right) > time);
+    for member in [&right, &wrong, &wrong] {
+        member.run(&["put", "k", "bad"]);
+        recorded_time(&right);
+        member.run(&["backup", "save", target]);
+    }
+    let verified = right.run(&["backup", "verify", target, "--time", &time]);
+    assert!(verified.contains(": revision 2"), "{verified}");
 }
 
 #[test]

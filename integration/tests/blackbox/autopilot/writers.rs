@@ -289,6 +289,10 @@ fn an_unmounted_disk_needs_a_command_but_a_new_one_does_not() {
         cluster.members[0].start();
         cluster.members[0].wait_for_log(&["is not mounted"]);
         assert_eq!(fs::read_dir(&target.path).unwrap().count(), 0);
+        let mut by_timer = vec!["backup", "save", &target.path];
+        by_timer.extend(["--encrypt-to", RECIPIENT].iter().filter(|_| target.is_encrypted));
+        etcdctl.run(&by_timer);
+        cluster.members[0].restart();
         follow_log(&mut cluster.members[0], &etcdctl, "is not mounted");
         target.check_healthy(&etcdctl, "first second");
         cluster.members[0].kill();

@@ -94,6 +94,25 @@ fn a_time_restores_the_state_between_two_backups() {
 }
 
 #[test]
+fn a_time_restores_the_users_and_leases_from_before_an_incident() {
+    let mut site = Site::start();
+    let lease = site.ctl.json(&["lease", "grant", "100000"])["ID"].as_i64().expect("a number");
+    site.run(&format!("user add app:word; put leased 1 --lease={lease:x}"));
+    crate::inspect::recorded_time(&site.ctl);
+    site.save("first");
+    site.run("put k before");
+    let time = crate::inspect::recorded_time(&site.ctl);
+    harness::until("the second has ended", || crate::inspect::recorded_time(&site.ctl) > time);
+    site.run(&format!("user delete app; user add intruder:word; lease revoke {lease:x}"));
+    site.save("auth_changed");
+
+    assert_eq!(site.backup(&format!("restore restored --time={time}"))[0]["unknown_leases"], 0);
+    site.restart_as("restored", "http://127.0.0.1:1");
+    assert_eq!([site.run("get k"), site.run("user list")], ["k\nbefore\n", "app\n"]);
+    assert!(site.run(&format!("lease timetolive {lease:x}")).contains("TTL(100000s)"));
+}
+
+#[test]
 fn a_deleted_key_does_not_prove_a_history() {
     let mut site = Site::start();
     site.run("put good 1; put brief 1; del brief");

@@ -44,7 +44,7 @@ pub(super) fn remember(pilot: &Pilot, target: &str) -> Result<(), pki::Error> {
     notes(pilot).set(MachineDir::USED_TARGET, note.as_deref())
 }
 
-/// Fails if an empty target had its backups on a disk that is not mounted. `argument` names the
+/// Fails if a new target had its backups on a disk that is not mounted. `argument` names the
 /// target in the advice.
 pub(super) fn check_remembered(
     pilot: &Pilot,
@@ -56,7 +56,7 @@ pub(super) fn check_remembered(
     if points(MOUNTED).is_none_or(|mounted| mounted.contains(&point.into())) {
         return Ok(());
     }
-    let mut save = vec!["backup".to_owned(), "save".to_owned(), argument];
+    let mut save = vec!["backup".to_owned(), "save".to_owned(), argument, "--new-cluster".into()];
     save.extend(backup::encryption_flags(&config.recipients));
     Err(format!(
         "{} lacks the backups of this cluster, because {point} is not mounted; to use the \

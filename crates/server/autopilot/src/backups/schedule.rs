@@ -196,7 +196,7 @@ impl Schedule {
     async fn survey(&self) -> Result<(Overview, Option<Manifest>), String> {
         let (pilot, config) = (&self.pilot, &self.config);
         let overview = overview(config).await?;
-        if overview.newest().is_none() {
+        if !overview.newest().is_some_and(Manifest::confirms_target) {
             mounts::check_remembered(pilot, config, as_argument(config))?;
         }
         // A member that lags has not applied the identity of the newest backup.
