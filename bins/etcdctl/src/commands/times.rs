@@ -133,7 +133,8 @@ impl TimeFlag {
         let chosen = call.wait(backup::select(store, RestorePoint::Time(time, last)))??;
         let (revision, number, time) =
             (chosen.revision, chosen.backup.number, format(time.as_second()));
-        // A revision reaches the newest history, so only an earlier one needs an approximation.
+        // Refuse to guess where the user can pass --rev instead. That flag cannot reach an earlier
+        // history, so there the last backup before the time is used, with a warning.
         if chosen.is_approximate && !chosen.is_of_earlier_history {
             let map = call.wait(backup::times(store, last))??;
             if map.last().is_none() {
