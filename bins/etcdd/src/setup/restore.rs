@@ -68,7 +68,8 @@ pub(super) async fn examine_backups(
     let selection = backup::select(&store, point).await?;
     let (backup, revision) = (selection.backup.clone(), selection.revision);
     // The source's cluster may add a backup meanwhile, and a relative time moves on.
-    if let (RestorePoint::Time(time, _), Some(_)) = (point, &selection.before_time) {
+    let needs_time = selection.before_time.is_some() || selection.is_before_first_backup;
+    if let (RestorePoint::Time(time, _), true) = (point, needs_time) {
         restore.time = Some(time.to_string());
     } else if restore.time.take().is_some() {
         restore.revision = Some(revision).filter(|it| *it != backup.revision);

@@ -99,8 +99,9 @@ pub(crate) async fn merge(
 ) -> Result<Restored, Error> {
     let RestoreOptions { point, lease_ttl_s, progress, .. } = options;
     let catalog = Catalog::read(store).await?;
-    let Selection { backup, revision, mut warnings, before_time, .. } =
+    let Selection { backup, revision, mut warnings, before_time, is_before_first_backup, .. } =
         catalog.select(point).await?;
+    warnings.extend(is_before_first_backup.then(|| later_users_warning(&backup)));
     let chain = catalog.chain(backup.clone()).await?;
     progress(1, chain.len());
     let snapshot = store.open(&chain[0]).await?;
@@ -159,6 +160,13 @@ pub(crate) async fn merge(
     }
     output.finish().await?;
     Ok(Restored { backup, revision, unknown_leases, warnings })
+}
+
+fn later_users_warning(Manifest { number, time, .. }: &Manifest) -> String {
+    format!(
+        "its history has no backup from before that time, so users, roles, limits, v2 data and \
+         cluster settings are restored as in backup {number} of {time:.3}"
+    )
 }
 
 /// The snapshot of a backup's chain, and the leases of the backup itself. They replace those of the

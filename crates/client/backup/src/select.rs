@@ -57,6 +57,9 @@ pub struct Selection {
     /// The last backup before a selected time, if `backup` is from after that time and has other
     /// users or settings. A restore takes all but the keys from it.
     pub before_time: Option<Manifest>,
+    /// Whether a selected time is before the first backup of its history, so that a restore has
+    /// users and settings from after that time.
+    pub is_before_first_backup: bool,
 }
 
 /// Consecutive backups of which each continues the one before.
@@ -96,6 +99,7 @@ impl Selection {
             is_of_earlier_history: false,
             is_approximate: false,
             before_time: None,
+            is_before_first_backup: false,
         }
     }
 }
@@ -211,17 +215,7 @@ impl Catalog<'_> {
                 _ => self.find_mapped(&histories[at], time, revision).await?,
             },
             (None, Err(ambiguous)) => {
-                let previous = last_before(history, time);
-                let after = previous.iter().flatten().next().map_or(0, |it| it.number);
-                let next = backups.iter().find(|backup| backup.number > after);
-                let skipped = after..next.map_or(u64::MAX, |next| next.number);
-                if let Some((_, error)) = damage.into_iter().find(|it| skipped.contains(&it.0)) {
-                    return Err(error);
-                }
-                if !matches!(ambiguous.cause, Ambiguity::BeforeStart | Ambiguity::AfterEnd) {
-                    return Err(histories[at].revision_choice(time, &ambiguous));
-                }
-                match previous? {
+                match histories[at].fallback(time, &ambiguous, &backups, damage)? {
                     Some(previous) => self.approximate(previous)?,
                     None => return earlier_choice(&backups, time).map_or(Ok(None), Err),
                 }
@@ -257,10 +251,14 @@ impl Catalog<'_> {
         }
         let found = found.map(|backup| {
             let is_before = |it: &&Manifest| it.number < backup.number && it.time <= time;
-            let before_time = (history.backups.iter().rfind(is_before))
-                .filter(|it| backup.time > time && !it.origin.has_settings_of(&backup.origin));
-            let before_time = before_time.cloned();
-            Selection { revision, before_time, ..Selection::whole(backup.clone()) }
+            let before = history.backups.iter().rfind(is_before);
+            let differs = |it: &&Manifest| !it.origin.has_settings_of(&backup.origin);
+            Selection {
+                revision,
+                before_time: before.filter(|_| backup.time > time).filter(differs).cloned(),
+                is_before_first_backup: backup.time > time && before.is_none(),
+                ..Selection::whole(backup.clone())
+            }
         });
         found.ok_or_else(|| {
             let at = history.backups.partition_point(|backup| backup.revision < revision);
@@ -360,6 +358,28 @@ impl History<'_> {
             self.times = times;
         }
         Ok(has_time)
+    }
+
+    /// The last backup before a time that is outside the map. Fails if the map is ambiguous there,
+    /// or if a damaged manifest may have the time. `all` are the intact backups of the target.
+    fn fallback(
+        &self,
+        time: Timestamp,
+        ambiguous: &AmbiguousTime,
+        all: &[Manifest],
+        damage: Vec<(u64, Error)>,
+    ) -> Result<Option<&Manifest>, Error> {
+        let previous = last_before(self.backups, time);
+        let after = previous.iter().flatten().next().map_or(0, |it| it.number);
+        let next = all.iter().find(|backup| backup.number > after);
+        let skipped = after..next.map_or(u64::MAX, |next| next.number);
+        if let Some((_, error)) = damage.into_iter().find(|it| skipped.contains(&it.0)) {
+            return Err(error);
+        }
+        match ambiguous.cause {
+            Ambiguity::BeforeStart | Ambiguity::AfterEnd => previous,
+            _ => Err(self.revision_choice(time, ambiguous)),
+        }
     }
 
     /// An error that offers the revisions next to an ambiguous time, and the backups near them.

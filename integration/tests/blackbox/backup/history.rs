@@ -113,6 +113,20 @@ fn a_time_restores_the_users_and_leases_from_before_an_incident() {
 }
 
 #[test]
+fn a_time_before_the_first_backup_warns_of_later_users() {
+    let site = Site::start();
+    site.run("put k before");
+    let time = crate::inspect::recorded_time(&site.ctl);
+    harness::until("the second has ended", || crate::inspect::recorded_time(&site.ctl) > time);
+    site.run("user add intruder:word");
+    site.save("first");
+
+    let restored = site.command(&format!("restore restored --time={time}")).output().unwrap();
+    let said = String::from_utf8_lossy(&restored.stderr);
+    assert!(restored.status.success() && said.contains("restored as in backup 1 of"), "{said}");
+}
+
+#[test]
 fn a_deleted_key_does_not_prove_a_history() {
     let mut site = Site::start();
     site.run("put good 1; put brief 1; del brief");
