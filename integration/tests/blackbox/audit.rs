@@ -9,6 +9,9 @@ use integration::{Cluster, Etcdctl, succeed};
 use serde_json::Value;
 use tempfile::TempDir;
 
+/// The transactions of a flood. Their records are twice the size of an output's buffer.
+const FLOOD: u64 = 250;
+
 struct Audited {
     cluster: Cluster,
     ctl: Etcdctl,
@@ -40,12 +43,17 @@ impl Audited {
         )
     }
 
-    /// Stops the member, and returns the main fields of each record.
-    fn records(mut self) -> Vec<String> {
+    /// Stops the member, and returns its audit log.
+    fn text(mut self) -> String {
         self.cluster.members[0].terminate();
         let file = self.dir.path().join("audit.log");
         assert_eq!(file.metadata().expect("it exists").permissions().mode() & 0o777, 0o600);
-        let text = fs::read_to_string(file).expect("it is readable");
+        fs::read_to_string(file).expect("it is readable")
+    }
+
+    /// Stops the member, and returns the main fields of each record.
+    fn records(self) -> Vec<String> {
+        let text = self.text();
         assert!(!text.contains("secret") && !text.contains("c2VjcmV0"), "{text}");
         let summary = |line: &str| {
             let it: Value = serde_json::from_str(line).expect(line);
@@ -124,6 +132,9 @@ fn logins_and_denials_are_logged_without_passwords() {
         "!get k --user=app:secret",
         "!watch k --user=app:secret",
         "!quota list --user=app:secret",
+        "!user grant-role app:secret app --user=app:secret",
+        "!role add secret --user=app:secret",
+        "!cert revoke secret --user=app:secret",
         "!lease keep-alive --once 1",
     ]);
     it.curl("/v2/keys/old", &["-XPUT", "-u", "root:secret"]);
@@ -184,7 +195,7 @@ fn a_full_file_keeps_whole_lines_and_a_blocked_output_delays_no_other() {
     cluster.members[0].terminate();
     assert!(cluster.members[0].log_tail(100).contains("an output is too slow"));
     let text = std::io::read_to_string(log.expect("it exists")).expect("it is readable");
-    assert_eq!(text.lines().map(records_in).sum::<u64>(), 20);
+    assert_eq!(text.lines().map(records_in).sum::<u64>(), FLOOD);
 }
 
 /// The number of calls that a line accounts for.
@@ -192,9 +203,9 @@ fn records_in(line: &str) -> u64 {
     serde_json::from_str::<Value>(line).expect("it is JSON")["dropped"].as_u64().unwrap_or(1)
 }
 
-/// Writes about 10 MB of records, in 20 transactions.
+/// Writes about 10 MB of records, in [`FLOOD`] transactions.
 fn flood(ctl: &Etcdctl) {
-    let lines = (0..128 * 20).map(|at| format!("{{\"key\":\"{at:04000}\",\"value\":\"\"}}\n"));
+    let lines = (0..128 * FLOOD).map(|at| format!("{{\"key\":\"{at:0300}\",\"value\":\"\"}}\n"));
     ctl.run_with_input(&["import", "-"], &String::from_iter(lines));
 }
 
@@ -229,15 +240,17 @@ fn a_blocked_or_full_output_drops_and_counts_records() {
                 .lines()
                 .find_map(|it| it.strip_prefix("etcdd_audit_records_dropped_total "));
             assert!(dropped.is_some_and(|count| count != "0"), "{dropped:?}");
+            let report = cluster.own_etcdctl().output(&["doctor"], "");
+            assert!(String::from_utf8_lossy(&report.stdout).contains("has gaps"), "{report:?}");
             cluster
         });
     let (mut lines, mut accounted) =
         (BufReader::new(File::open(pipe).expect("it exists")).lines(), 0);
-    while accounted < 20 {
+    while accounted < FLOOD {
         let line = lines.next().expect("the pipe is open").expect("it is readable");
         accounted += records_in(&line);
     }
-    assert_eq!(accounted, 20);
+    assert_eq!(accounted, FLOOD);
 }
 
 #[test]
@@ -247,4 +260,68 @@ fn doctor_reports_a_member_without_an_audit_log() {
     cluster.start_all();
     let report = cluster.own_etcdctl().output(&["doctor"], "");
     assert!(String::from_utf8_lossy(&report.stdout).contains("--audit-log-outputs"), "{report:?}");
+}
+
+#[test]
+fn a_record_has_a_size_limit_and_keeps_its_writes() {
+    let it = Audited::start(&["--audit-log-reads"]);
+    let key = |at: usize| format!("\"{at}{}\"", "\\x01".repeat(4_000));
+    let compares = String::from_iter((0..128).map(|at| format!("version({}) = \"0\"\n", key(at))));
+    let gets = String::from_iter((0..127).map(|at| format!("get {}\n", key(at))));
+    let txn = format!("{compares}\n{gets}put hidden v\n\n\n");
+    it.ctl.run_with_input(&["txn"], &txn);
+    it.run(&["user add root:secret", "auth enable"]);
+    it.ctl.attempt_with_input(&["txn"], &txn).unwrap_err();
+    let text = it.text();
+    let records = Vec::from_iter(text.lines().filter(|line| line.contains("KV/Txn")));
+    for (line, limit) in records.iter().zip([64 << 10, 5 << 10]) {
+        let record: Value = serde_json::from_str(line).unwrap();
+        let listed = record["keys"].as_array().unwrap().len() as u64;
+        assert!(line.len() <= limit && record["keys"][0]["key"] == "hidden", "{}", line.len());
+        assert_eq!(listed + record["keys_omitted"].as_u64().unwrap(), 256);
+    }
+    assert_eq!(records.len(), 2);
+}
+
+#[test]
+fn only_a_revocation_that_deletes_keys_has_a_revision() {
+    let it = Audited::start(&[]);
+    let grant =
+        |ttl| format!("{:x}", it.ctl.json(&["lease", "grant", ttl])["ID"].as_i64().unwrap());
+    let [empty, emptied, used] = ["600"; 3].map(grant);
+    while it.ctl.attempt(&["put", "expires", "v", "--lease", &grant("1")]).is_err() {}
+    harness::until("the expiry", || it.ctl.run(&["get", "expires"]).is_empty());
+    it.run(&[
+        &format!("lease revoke {empty}"),
+        &format!("put k v --lease={emptied}"),
+        "del k",
+        &format!("lease revoke {emptied}"),
+        &format!("put k v --lease={used}"),
+        &format!("lease revoke {used}"),
+    ]);
+    let records = it.records().into_iter().filter(|it| it.contains("LeaseRevoke"));
+    let revisions = Vec::from_iter(records.map(|it| it.replace("@Lease/LeaseRevoke ok ", "")));
+    assert_eq!(revisions, ["null", "null", "7"]);
+}
+
+#[test]
+fn the_console_causes_no_denial_for_a_limited_user() {
+    let it = Audited::start(&["--enable-console"]);
+    it.run(&["user add root:secret", "user add app:secret", "auth enable"]);
+    let call = |name: &str, body: &str, token: &str| {
+        let token = format!("authorization: {token}");
+        let response = it.curl(
+            &format!("/console/api/{name}"),
+            &["--json", body, "-H", "x-console: 1", "-H", &token],
+        );
+        serde_json::from_str::<Value>(&response).expect(&response)
+    };
+    assert_eq!(call("info", "{}", "")["needs_login"], true);
+    let login = call("v3/auth/authenticate", r#"{"name":"app","password":"secret"}"#, "");
+    let token = login["token"].as_str().unwrap();
+    assert_eq!(call("info", r#"{"user":"app"}"#, token)["is_root"], false);
+    assert_eq!(call("ping", "{}", token)["needs_login"], false);
+    assert!(call("survey", "{}", token)["leader"].is_string());
+    let text = it.text();
+    assert!(!text.contains("denied"), "{text}");
 }

@@ -26,6 +26,8 @@ tests:
       - { series: 'etcdd_timeline_conflicts{job="split",instance="a"}', values: 2+0x40 }
       - { series: 'etcdd_certificates_expiring{job="good",kind="user"}', values: 0+0x40 }
       - { series: 'etcdd_certificates_expiring{job="expiring",kind="user"}', values: 1+0x40 }
+      - { series: 'etcdd_audit_records_dropped_total{job="good",instance="a"}', values: 7+0x40 }
+      - { series: 'etcdd_audit_records_dropped_total{job="full",instance="a"}', values: 0+1x40 }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 40m
@@ -36,3 +38,4 @@ tests:
           - { labels: '{alertname="etcddBackupBlocked",job="cloned"}', value: 1 }
           - { labels: '{alertname="etcddSplitBrain",job="split"}', value: 1 }
           - { labels: '{alertname="etcddCertificateExpiring",job="expiring"}', value: 1 }
+          - { labels: '{alertname="etcddAuditRecordsDropped",job="full"}', value: 1 }

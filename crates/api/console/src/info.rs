@@ -35,8 +35,8 @@ pub(crate) async fn info(login: &Login, request: InfoRequest) -> Result<Value, C
     let source = &login.source;
     let user = if login.token.is_some() { request.user } else { source.user.clone() };
     let (mode, rights) = match source.kind {
-        SourceKind::Member(..) => ("member", rights(&login.client, user.as_deref()).await?),
-        SourceKind::Cluster(_) => ("cluster", rights(&login.client, user.as_deref()).await?),
+        SourceKind::Member(..) => ("member", rights(login, user.as_deref()).await?),
+        SourceKind::Cluster(_) => ("cluster", rights(login, user.as_deref()).await?),
         SourceKind::File => {
             ("snapshot", Rights { is_root: true, writable: no_keys(), ..Rights::default() })
         }
@@ -57,7 +57,25 @@ pub(crate) async fn info(login: &Login, request: InfoRequest) -> Result<Value, C
 
 /// Unlike `info`, it appends nothing to the log of etcd, so the pages may repeat it.
 pub(crate) async fn ping(login: &Login) -> Result<Value, CallError> {
-    Ok(json!({"needs_login": read_first_key(&login.client).await?.is_none()}))
+    Ok(json!({"needs_login": needs_login(login).await?}))
+}
+
+/// Whether a login is missing or has ended. The pages ask every few seconds, so this avoids calls
+/// that the audit log would record as denied.
+async fn needs_login(login: &Login) -> Result<bool, Error> {
+    let client = login.client.with_timeout(Some(QUESTION_TIMEOUT));
+    let is_anonymous = login.token.is_none() && login.source.user.is_none();
+    if is_anonymous && matches!(login.source.kind, SourceKind::Member(..)) {
+        if let Ok(status) = client.auth_status().await {
+            return Ok(status.enabled);
+        }
+    } else if let Ok(status) = client.status().await {
+        // Earlier versions of etcd respond without a login.
+        if status.version.starts_with("3.7.") {
+            return Ok(false);
+        }
+    }
+    Ok(read_first_key(&login.client).await?.is_none())
 }
 
 /// Whether the user may read the first key; `None` without a valid login. Each member answers this
@@ -73,8 +91,9 @@ async fn read_first_key(client: &Client) -> Result<Option<bool>, Error> {
     }
 }
 
-async fn rights(client: &Client, user: Option<&str>) -> Result<Rights, Error> {
-    let Some(reads_first_key) = read_first_key(client).await? else {
+async fn rights(login: &Login, user: Option<&str>) -> Result<Rights, Error> {
+    let client = &login.client;
+    if needs_login(login).await? {
         return Ok(Rights {
             auth_enabled: true,
             needs_login: true,
@@ -82,15 +101,18 @@ async fn rights(client: &Client, user: Option<&str>) -> Result<Rights, Error> {
             writable: no_keys(),
             ..Rights::default()
         });
-    };
+    }
     match asked_rights(&client.with_timeout(Some(QUESTION_TIMEOUT)), user).await {
         // Without an answer, the read decides: few users other than root may read that key.
-        Err(error) if is_unanswered(&error) => Ok(Rights {
-            auth_enabled: user.is_some() || !reads_first_key,
-            is_root: reads_first_key,
-            is_guess: true,
-            ..Rights::default()
-        }),
+        Err(error) if is_unanswered(&error) => {
+            let reads_first_key = read_first_key(client).await? == Some(true);
+            Ok(Rights {
+                auth_enabled: user.is_some() || !reads_first_key,
+                is_root: reads_first_key,
+                is_guess: true,
+                ..Rights::default()
+            })
+        }
         outcome => outcome,
     }
 }

@@ -8,13 +8,13 @@ use alloc::vec::Vec;
 use auth::Auth;
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
-use mvcc::{Interval, Snapshot};
+use mvcc::{Interval, RevisionKey, Snapshot};
 use proto::OUT_OF_SERVICE;
 use proto::autopilotpb::Registry;
 use proto::inspectpb::UsageRequest;
 use recovery::Timeline;
 use recovery::ledger::BackupLedger;
-use units::{ConfState, NodeId, Position, planted};
+use units::{ConfState, LeaseId, NodeId, Position, Revision, planted};
 use v2store::Summary;
 
 use crate::level::{CommonVersion, Level, OLDEST, Version};
@@ -61,6 +61,21 @@ pub struct Published {
 }
 
 impl Published {
+    /// Whether a revision begins with the deletion of a key that had this lease.
+    #[doc(hidden)]
+    pub fn deletes_leased_key(&self, revision: Revision, lease: LeaseId) -> Result<bool, Fault> {
+        let (reader, first, mut key) = (self.snapshot.reader(), RevisionKey::first(revision), None);
+        self.snapshot.each_change(first..=first, &mut |change| {
+            key = Some(change.key().to_vec());
+            Step::Stop
+        })?;
+        let (Some(key), Ok(before)) = (key, reader.resolve(Revision(revision.0 - 1))) else {
+            return Ok(false);
+        };
+        Ok(reader.get(&key, before)?.is_some_and(|record| record.meta.lease == lease)
+            && reader.get(&key, revision)?.is_none())
+    }
+
     /// Whether the cluster was just founded, restored, converted or closed for etcd, so that its
     /// leader may raise the level unasked. No release has one of these levels as its newest.
     ///

@@ -19,8 +19,10 @@ pub struct AuditConfig {
 impl AuditConfig {
     pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
         // An empty prefix, as after a trailing comma, would exclude everything.
-        let words =
-            |flag| settings.text(flag).split(',').map(str::trim).filter(|it| !it.is_empty());
+        let words = |flag| {
+            let trimmed = || settings.list(flag).into_iter().map(str::trim).collect();
+            settings.file_list(flag).unwrap_or_else(trimmed).into_iter().filter(|it| !it.is_empty())
+        };
         let outputs = std::collections::BTreeSet::from_iter(words("audit-log-outputs"));
         let outputs: Vec<_> = outputs.into_iter().map(LogOutput::named).collect();
         if outputs.is_empty() {

@@ -15,6 +15,8 @@ use crate::yaml::{Yaml, parse};
 pub(crate) struct ConfigFile {
     /// Flags and their values, as a user would write them on the command line.
     pub(crate) values: Vec<(&'static str, String)>,
+    /// The items of those that are lists. An item can contain a comma.
+    pub(crate) lists: BTreeMap<&'static str, Vec<String>>,
     /// Flags of earlier versions of etcd, and their values.
     pub(crate) former: Vec<(FormerFlag, String)>,
     /// The common names that client certificates may have. No flag sets them.
@@ -120,11 +122,19 @@ const WITHOUT_KEY: [&str; 7] = [
     "version",
 ];
 
-/// Flags whose values are lists in the file.
-const LISTS: [&str; 9] = [
-    CLIENT_COMMON_NAMES,
+/// etcdd's own flags whose values are lists. A single string counts as a list of one.
+const OWN_LISTS: [&str; 6] = [
     "audit-log-exclude-prefixes",
     "audit-log-outputs",
+    "autopilot-founders",
+    "autopilot-peers",
+    "backup-encrypt-to",
+    "tls-san",
+];
+
+/// etcd's flags whose values are lists in the file.
+const LISTS: [&str; 7] = [
+    CLIENT_COMMON_NAMES,
     "cipher-suites",
     "client-cert-allowed-hostname",
     "discovery-endpoints",
@@ -211,7 +221,13 @@ impl ConfigFile {
         let wrong = |what: String, go_type: &str| {
             mismatch(&what, &format!("struct field {place} of type {go_type}"))
         };
-        if LISTS.contains(&flag) {
+        let is_own_list = OWN_LISTS.contains(&flag);
+        if is_own_list || LISTS.contains(&flag) {
+            let value = match value {
+                Yaml::Text(text) if is_own_list && text.is_empty() => Yaml::Null,
+                Yaml::Text(_) if is_own_list => Yaml::List(vec![value]),
+                value => value,
+            };
             let items = match value {
                 Yaml::List(items) => items.into_iter().map(|item| match item {
                     Yaml::Text(text) => Ok(text),
@@ -226,6 +242,7 @@ impl ConfigFile {
                 self.client_common_names = items;
             } else if !items.is_empty() {
                 self.values.push((flag, items.join(",")));
+                self.lists.insert(flag, items);
             }
             return Ok(());
         }

@@ -34,6 +34,8 @@ pub struct Settings {
     given: BTreeMap<&'static str, Origin>,
     /// The last text of each given flag.
     pub(crate) texts: BTreeMap<&'static str, String>,
+    /// The items of the lists in a configuration file.
+    lists: BTreeMap<&'static str, Vec<String>>,
     /// The common names that client certificates may have. Only a configuration file sets them.
     pub(crate) client_common_names: Vec<String>,
     /// Messages to write once the log is open.
@@ -167,6 +169,7 @@ impl Settings {
             values: values.collect(),
             given: BTreeMap::new(),
             texts: BTreeMap::new(),
+            lists: BTreeMap::new(),
             client_common_names: Vec::new(),
             remarks: Vec::new(),
         }
@@ -190,8 +193,8 @@ impl Settings {
         mut remarks: Vec<Remark>,
     ) -> Result<Self, Misuse> {
         remarks.extend(file.unknown.into_iter().map(Remark::UnknownKey));
-        let client_common_names = file.client_common_names;
-        let mut settings = Self { client_common_names, remarks, ..Self::defaults() };
+        let (client_common_names, lists) = (file.client_common_names, file.lists);
+        let mut settings = Self { client_common_names, lists, remarks, ..Self::defaults() };
         // These come first, so that the newer keys win.
         for (former, text) in file.former {
             settings.set_former(former, &text, Origin::File).map_err(Misuse::Refused)?;
@@ -476,6 +479,16 @@ impl Settings {
             Value::Text(value) => value,
             other => panic!("flag {name} holds {other:?}"),
         }
+    }
+
+    /// The items of a list in a configuration file; `None` if commas separate the flag's items.
+    pub(crate) fn file_list(&self, name: &str) -> Option<Vec<&str>> {
+        Some(self.lists.get(name)?.iter().map(String::as_str).collect())
+    }
+
+    /// The items of a list. An empty text is one item.
+    pub(crate) fn list(&self, name: &str) -> Vec<&str> {
+        self.file_list(name).unwrap_or_else(|| self.text(name).split(',').collect())
     }
 
     pub(crate) fn uint(&self, name: &str) -> u64 {

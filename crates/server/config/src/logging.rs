@@ -139,7 +139,7 @@ impl LogConfig {
             }
             other => return Err(BadConfig::Log(format!("unknown logger option {other:?}"))),
         }
-        let outputs = outputs(settings.text("log-outputs"))?;
+        let outputs = outputs(&settings.list("log-outputs"))?;
         let rotation = if settings.bool("enable-log-rotation") {
             // Rotation may be meant for the audit log alone.
             let has_file = outputs.iter().any(|output| matches!(output, LogOutput::File(_)));
@@ -248,17 +248,16 @@ fn wrong_rule(value: &Json, target: &str) -> String {
 /// The word for the journal in `--log-outputs`.
 const JOURNAL: &str = "systemd/journal";
 
-fn outputs(list: &str) -> Result<Vec<LogOutput>, BadConfig> {
-    let words: Vec<&str> = list.split(',').collect();
+fn outputs(words: &[&str]) -> Result<Vec<LogOutput>, BadConfig> {
     if words.len() > 1 && words.contains(&JOURNAL) {
-        let words = go::quote_each(&words);
+        let words = go::quote_each(words);
         return Err(BadConfig::Log(format!(
             "running with {JOURNAL} but other '--log-outputs' values ({words}) are configured with \
              'default'; override 'default' value with something else"
         )));
     }
     let mut outputs = Vec::new();
-    for word in &words {
+    for word in words {
         let output = match *word {
             "default" if words.len() > 1 => {
                 return Err(BadConfig::Log(

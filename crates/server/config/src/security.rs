@@ -78,10 +78,9 @@ fn file(settings: &Settings, flag: &str) -> Option<PathBuf> {
     Some(settings.text(flag)).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
-/// A comma-separated list.
 fn list(settings: &Settings, flag: &str) -> Vec<String> {
-    let text = settings.text(flag);
-    if text.is_empty() { Vec::new() } else { text.split(',').map(str::to_owned).collect() }
+    let items = if settings.text(flag).is_empty() { Vec::new() } else { settings.list(flag) };
+    items.into_iter().map(str::to_owned).collect()
 }
 
 #[cfg(test)]

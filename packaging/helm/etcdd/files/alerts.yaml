@@ -51,3 +51,10 @@ groups:
         annotations:
           summary: A certificate is near the end of its life, and has not been renewed.
           description: "`etcdctl doctor` shows the time that is left, and what to do."
+
+      - alert: etcddAuditRecordsDropped
+        expr: max by (namespace, job, instance) (increase(etcdd_audit_records_dropped_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: A member drops records of its audit log.
+          description: An output is full, failing or too slow. The member's log says which.

@@ -170,6 +170,8 @@ checks! {
     BackupRetention "backup-retention",
     /// A member runs with `--force-new-cluster`.
     ForceFlagSet "force-flag-set",
+    /// A member has dropped records of its audit log.
+    AuditDropped "audit-dropped",
 }
 
 impl Report {

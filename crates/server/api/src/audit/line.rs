@@ -7,8 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 
-/// Longer keys and names are truncated, so that a few requests cannot fill the buffer.
-const TEXT_BYTES_MAX: usize = 4 << 10;
+/// Keys and names that are longer in JSON are truncated, so that a record has a bounded size.
+pub(crate) const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// The room for the record of a put with a key of Kubernetes.
 const USUAL_BYTES: usize = 384;
@@ -43,15 +43,31 @@ impl JsonLine {
 
     /// Adds text from a client. Bytes that are not UTF-8 go into `<name>_base64`, as in an export.
     pub(crate) fn text(&mut self, name: &str, bytes: &[u8]) {
-        let kept = &bytes[..bytes.len().min(TEXT_BYTES_MAX)];
+        self.text_within(name, bytes, TEXT_BYTES_MAX);
+    }
+
+    /// Like [`text`](Self::text), with another limit for the encoded value.
+    pub(crate) fn text_within(&mut self, name: &str, bytes: &[u8], limit: usize) {
+        let head = &bytes[..bytes.len().min(limit)];
         let is_plain =
             |byte: &u8| (b' '..=b'~').contains(byte) & (*byte != b'"') & (*byte != b'\\');
-        match str::from_utf8(kept) {
-            Ok(text) if kept.iter().all(is_plain) => self.word(name, text),
-            Ok(text) => self.word(name, &escaped(text)),
-            Err(_) => self.word(&format!("{name}_base64"), &STANDARD.encode(kept)),
-        }
-        if kept.len() < bytes.len() {
+        // The cut may have split a character.
+        let valid = head.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let is_text =
+            valid.len() == head.len() || head.len() < bytes.len() && head.len() - valid.len() < 4;
+        let kept = if !is_text {
+            let kept = head.len().min(limit / 4 * 3);
+            self.word(&format!("{name}_base64"), &STANDARD.encode(&head[..kept]));
+            kept
+        } else if valid.bytes().all(|byte| is_plain(&byte)) {
+            self.word(name, valid);
+            valid.len()
+        } else {
+            let (text, kept) = escaped(valid, limit);
+            self.word(name, &text);
+            kept
+        };
+        if kept < bytes.len() {
             self.bool(&format!("{name}_truncated"), true);
         }
     }
@@ -86,15 +102,27 @@ impl JsonLine {
         self.open(name, if value { "true," } else { "false," });
     }
 
-    /// Adds a list with an object for each item.
-    pub(crate) fn objects<T>(&mut self, name: &str, items: &[T], fields: impl Fn(&mut Self, &T)) {
+    /// Adds a list with an object for each item, as long as the line stays within `limit` bytes.
+    /// Returns how many items it has left out.
+    pub(crate) fn objects<T>(
+        &mut self,
+        name: &str,
+        (items, limit): (&[T], usize),
+        fields: impl Fn(&mut Self, &T),
+    ) -> usize {
         self.open(name, "[");
-        for item in items {
+        let added = items.iter().take_while(|item| {
+            let before = self.0.len();
             self.raw("{");
             fields(self, item);
             self.close("},");
-        }
+            let fits = self.0.len() <= limit;
+            self.0.truncate(if fits { limit } else { before });
+            fits
+        });
+        let omitted = items.len() - added.count();
         self.close("],");
+        omitted
     }
 
     pub(crate) fn append(&mut self, fields: &Self) {
@@ -126,13 +154,22 @@ impl JsonLine {
 }
 
 /// Escapes all but printable ASCII, so that a key can neither forge a line nor control a terminal.
-fn escaped(text: &str) -> String {
-    let escape = |unit: u16| match u8::try_from(unit).map(char::from) {
+/// Stops at `limit` bytes, and also returns how many bytes of the text it has taken.
+fn escaped(text: &str, limit: usize) -> (String, usize) {
+    let escape = |unit: &mut u16| match u8::try_from(*unit).map(char::from) {
         Ok(quote @ ('"' | '\\')) => format!("\\{quote}"),
         Ok(plain @ ' '..='~') => plain.to_string(),
         _ => format!("\\u{unit:04x}"),
     };
-    text.encode_utf16().map(escape).collect()
+    let mut result = String::new();
+    for (at, character) in text.char_indices() {
+        let next = String::from_iter(character.encode_utf16(&mut [0; 2]).iter_mut().map(escape));
+        if result.len() + next.len() > limit {
+            return (result, at);
+        }
+        result += &next;
+    }
+    (result, text.len())
 }
 
 #[cfg(test)]
@@ -143,7 +180,7 @@ mod tests {
 
     fn parsed(key: &[u8]) -> Value {
         let mut line = JsonLine::start("KV/Put");
-        line.objects("keys", &[key], |line, key| line.text("key", key));
+        line.objects("keys", (&[key], usize::MAX), |line, key| line.text("key", key));
         let line = line.end();
         assert!(line[..line.len() - 1].iter().all(|byte| (b' '..=b'~').contains(byte)), "{key:?}");
         serde_json::from_slice::<Value>(&line).expect("it is JSON")["keys"][0].take()
@@ -157,5 +194,10 @@ mod tests {
         }
         assert_eq!(parsed(b"\xff")["key_base64"], "/w==");
         assert_eq!(parsed(&[b'k'; TEXT_BYTES_MAX + 1])["key_truncated"], true);
+        for unit in [&b"\x01"[..], b"\xff", "k\u{20ac}".as_bytes(), "k\u{1f600}".as_bytes()] {
+            let cut = parsed(&unit.repeat(TEXT_BYTES_MAX));
+            assert!(cut["key_truncated"] == true && cut.to_string().len() < TEXT_BYTES_MAX + 50);
+            assert_eq!(cut["key"].is_string(), unit != b"\xff");
+        }
     }
 }

@@ -12,7 +12,7 @@ use proto::{
 use services::Messages;
 
 use self::KeyOperation::{Compare, Delete, Get, Lock, Put, Watch};
-use super::line::JsonLine;
+use super::line::{JsonLine, TEXT_BYTES_MAX};
 
 /// The longest common name, serial number or token ID. A longer name may be a whole join token.
 const REVOKED_BYTES_MAX: usize = 64;
@@ -54,7 +54,12 @@ pub(crate) struct KeyAccess {
 pub(crate) struct Subject {
     pub(crate) class: AuditClass,
     pub(crate) keys: Vec<KeyAccess>,
+    /// IDs, numbers and fixed words.
     pub(crate) details: JsonLine,
+    /// Text from the client, by field. It may be a mistyped secret unless the call has succeeded.
+    pub(crate) texts: Vec<(&'static str, Vec<u8>)>,
+    /// The lease that the call revokes.
+    pub(crate) revoked_lease: Option<i64>,
     /// The keys of a transaction depend on its result.
     pub(crate) txn: Option<pb::TxnRequest>,
     /// The name in a login.
@@ -89,6 +94,8 @@ impl Subject {
             class,
             keys: Vec::new(),
             details: JsonLine::default(),
+            texts: Vec::new(),
+            revoked_lease: None,
             txn: None,
             claimed_user: None,
         }
@@ -137,19 +144,24 @@ impl Subject {
         }
     }
 
-    pub(crate) fn text(&mut self, name: &str, text: impl AsRef<[u8]>) -> &mut Self {
-        if !text.as_ref().is_empty() {
-            self.details.text(name, text.as_ref());
-        }
+    pub(crate) fn text(&mut self, name: &'static str, text: impl AsRef<[u8]>) -> &mut Self {
+        // One more byte shows that it is truncated.
+        let kept = text.as_ref().iter().take(TEXT_BYTES_MAX + 1).copied();
+        self.texts.extend(Some((name, Vec::from_iter(kept))).filter(|it| !it.1.is_empty()));
+        self
+    }
+
+    fn word(&mut self, name: &str, word: &str) -> &mut Self {
+        self.details.word(name, word);
         self
     }
 
     pub(crate) fn member(&mut self, id: u64) -> &mut Self {
-        self.text("member", format!("{id:x}"))
+        self.word("member", &format!("{id:x}"))
     }
 
     pub(crate) fn lease(&mut self, id: i64) -> &mut Self {
-        if id == 0 { self } else { self.text("lease", format!("{id:016x}")) }
+        if id == 0 { self } else { self.word("lease", &format!("{id:016x}")) }
     }
 
     /// A URL can contain a password before its host.
@@ -185,7 +197,7 @@ subjects! {
     Read pb::TxnRequest => subject.txn.insert(it.clone());
     Always pb::CompactionRequest => subject.details.number("compact_revision", it.revision);
 
-    Always pb::LeaseRevokeRequest => subject.lease(it.id);
+    Always pb::LeaseRevokeRequest => subject.lease(it.id).revoked_lease.insert(it.id);
     Read pb::LeaseTimeToLiveRequest => subject.lease(it.id);
     IfDenied pb::LeaseKeepAliveRequest => subject.lease(it.id);
 
@@ -205,7 +217,7 @@ subjects! {
     Always pb::AuthRoleAddRequest => subject.text("role", &it.name);
     Always pb::AuthRoleDeleteRequest => subject.text("role", &it.role);
     Always pb::AuthRoleGrantPermissionRequest => it.perm.as_ref().map(|granted| {
-        subject.text("role", &it.name).text("permission", granted.perm_type().as_str_name());
+        subject.text("role", &it.name).word("permission", granted.perm_type().as_str_name());
         subject.text("key", &granted.key).text("range_end", &granted.range_end)
     });
     Always pb::AuthRoleRevokePermissionRequest
@@ -221,17 +233,17 @@ subjects! {
     Always pb::DowngradeRequest => subject.details.number("downgrade_action", it.action);
     IfDenied pb::AlarmRequest => if it.action() != AlarmAction::Get {
         subject.class = AuditClass::Always;
-        subject.text("action", it.action().as_str_name()).text("alarm", it.alarm().as_str_name());
+        subject.word("action", it.action().as_str_name()).word("alarm", it.alarm().as_str_name());
     };
 
     Always limitspb::ChangeRequest => it.limit_change.as_ref().map(|change| match change {
-        LimitChange::SetQuota(quota) => subject.text("action", "SET").text("prefix", &quota.prefix),
-        LimitChange::DeleteQuota(prefix) => subject.text("action", "DELETE").text("prefix", prefix),
+        LimitChange::SetQuota(quota) => subject.word("action", "SET").text("prefix", &quota.prefix),
+        LimitChange::DeleteQuota(prefix) => subject.word("action", "DELETE").text("prefix", prefix),
         LimitChange::SetUserLimit(it) => {
-            subject.text("action", "SET").text("target_user", &it.user)
+            subject.word("action", "SET").text("target_user", &it.user)
         }
         LimitChange::DeleteUserLimit(user) => {
-            subject.text("action", "DELETE").text("target_user", user)
+            subject.word("action", "DELETE").text("target_user", user)
         }
         _ => &mut subject,
     });
@@ -239,7 +251,7 @@ subjects! {
     Always autopilotpb::CertIssueRequest => subject.text("target_user", &it.user);
     Always autopilotpb::RevokeRequest
         => (it.name.len() <= REVOKED_BYTES_MAX).then(|| subject.text("revoked", &it.name));
-    Always autopilotpb::CaRotateRequest => subject.text("action", it.step().as_str_name());
+    Always autopilotpb::CaRotateRequest => subject.word("action", it.step().as_str_name());
     Always autopilotpb::ConfigSetRequest => {
         let unset = it.unset.iter().filter_map(|name| name.split('=').next());
         subject.text("set", Vec::from_iter(it.set.keys().cloned()).join(","));

@@ -7,11 +7,21 @@ use proto::{Reason, etcdserverpb as pb, spliced, v3electionpb, v3lockpb};
 use services::v2::Failure;
 use services::{Caller, SplicedRange};
 use tonic::{Code, Status};
+use units::{LeaseId, Revision};
 
 use crate::audit::AuditLog;
-use crate::audit::line::JsonLine;
+use crate::audit::line::{JsonLine, TEXT_BYTES_MAX};
 use crate::audit::subject::{AuditClass, Audited, KeyAccess, KeyOperation, Subject};
 use crate::shared::Shared;
+
+/// The size of a record up to its last key. Its other fields add at most four texts.
+const KEYS_BYTES_MAX: usize = 47 << 10;
+
+/// The same for a call that had no effect. Anyone who can connect can cause such records.
+const REFUSED_KEYS_BYTES_MAX: usize = 3 << 10;
+
+/// Keys are cut to share a record, but not below this length. Usual keys are shorter.
+const KEY_BYTES_MIN: usize = 256;
 
 /// A call in progress. It is logged when it is dropped, so a canceled write is logged too.
 pub(crate) struct AuditRecord<'a> {
@@ -23,6 +33,8 @@ pub(crate) struct AuditRecord<'a> {
     subject: Subject,
     result: CallResult,
     revision: Option<i64>,
+    /// The revision before a call that revokes a lease.
+    revision_before: i64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,7 +74,10 @@ impl<'a> AuditRecord<'a> {
             // The call can invalidate its own token, so this cannot wait for its end.
             None => shared.known_user(caller),
         };
+        let revision = || shared.handle.peek(|state| state.snapshot.revision().0);
+        let revision_before = subject.revoked_lease.map_or(0, |_| revision());
         Box::new(Self {
+            revision_before,
             log,
             shared,
             caller,
@@ -117,9 +132,22 @@ impl<'a> AuditRecord<'a> {
         }
         // Other calls report a revision that another one has created.
         let is_change = |it: &KeyAccess| it.operation == KeyOperation::Put || it.deleted > Some(0);
-        if subject.keys.iter().any(is_change) {
-            subject.details.bool("changed", true);
+        let (has_changed, lease) = (subject.keys.iter().any(is_change), subject.revoked_lease);
+        if let Some(lease) = lease {
+            self.revision = self.revision.filter(|revision| self.has_deleted(lease, *revision));
         }
+        if has_changed || lease.is_some() && self.revision.is_some() {
+            self.subject.details.bool("changed", true);
+        }
+    }
+
+    /// Whether the revocation of a lease has created this revision. That of an empty lease responds
+    /// with the revision of another call, or of an expiry.
+    fn has_deleted(&self, lease: i64, revision: i64) -> bool {
+        let state = self.shared.handle.published();
+        // After a fault of the engine, the member stops, and the record claims nothing.
+        revision > self.revision_before
+            && state.deletes_leased_key(Revision(revision), LeaseId(lease)).is_ok_and(|it| it)
     }
 
     fn fail(&mut self, status: &Status) {
@@ -136,10 +164,6 @@ impl<'a> AuditRecord<'a> {
             }
             _ => CallResult::Failed,
         };
-        if self.result == CallResult::Failed {
-            // A name that was rejected may be a mistyped secret.
-            self.subject.details = JsonLine::default();
-        }
         let error = reason.message().map_or_else(|| format!("{:?}", status.code()), str::to_owned);
         self.subject.details.text("error", error.as_bytes());
     }
@@ -161,30 +185,46 @@ impl<'a> AuditRecord<'a> {
         !keys.is_empty()
     }
 
+    /// Unless the call has succeeded, a text may be a mistyped secret. An existing name is none.
+    fn is_loggable(&self, field: &str, text: &[u8]) -> bool {
+        let name = str::from_utf8(text).unwrap_or_default();
+        self.result == CallResult::Ok
+            || field == "target_user" && self.shared.has_user(name)
+            || field == "role" && self.shared.handle.peek(|it| it.auth.roles().any(|it| it == name))
+    }
+
     fn line(&self) -> Vec<u8> {
         let mut line = JsonLine::start(self.path.rsplit('.').next().unwrap_or(self.path));
-        line.text("user", self.user.as_deref().unwrap_or_default().as_bytes());
+        let user = self.user.as_deref().unwrap_or_default();
+        line.text_within("user", user.as_bytes(), KEY_BYTES_MIN);
         match self.caller.connection.address {
             Some(address) => line.address("client", address),
             None => line.word("client", "local"),
         }
         if let Some(name) = &self.caller.connection.certificate {
-            line.text("certificate", name.as_bytes());
+            line.text_within("certificate", name.as_bytes(), KEY_BYTES_MIN);
         }
-        line.objects(
-            "keys",
-            &self.subject.keys,
-            |line, KeyAccess { operation, key, range_end, deleted }| {
-                line.word("op", operation.word());
-                line.text("key", key);
-                if !range_end.is_empty() {
-                    line.text("range_end", range_end);
-                }
-                if let Some(deleted) = deleted {
-                    line.number("deleted", *deleted);
-                }
-            },
-        );
+        let is_refused = matches!(self.result, CallResult::Denied | CallResult::Failed);
+        let (keys, limit) =
+            (&self.subject.keys, if is_refused { REFUSED_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX });
+        // A key can have a range end, and the other fields need room too.
+        let share = (limit / (3 * keys.len().max(1))).clamp(KEY_BYTES_MIN, TEXT_BYTES_MAX);
+        let omitted = line.objects("keys", (keys, limit), |line, access| {
+            line.word("op", access.operation.word());
+            line.text_within("key", &access.key, share);
+            if !access.range_end.is_empty() {
+                line.text_within("range_end", &access.range_end, share);
+            }
+            if let Some(deleted) = access.deleted {
+                line.number("deleted", deleted);
+            }
+        });
+        if omitted > 0 {
+            line.number("keys_omitted", omitted);
+        }
+        for (field, text) in self.subject.texts.iter().filter(|it| self.is_loggable(it.0, &it.1)) {
+            line.text_within(field, text, if is_refused { KEY_BYTES_MIN } else { TEXT_BYTES_MAX });
+        }
         line.append(&self.subject.details);
         line.word(
             "result",
@@ -208,6 +248,10 @@ impl Drop for AuditRecord<'_> {
             self.subject.add_txn(&txn, None);
         }
         if self.apply_filter() {
+            // Reads must not push a write out of a full record.
+            if self.subject.keys.len() > KEYS_BYTES_MAX / (3 * KEY_BYTES_MIN) {
+                self.subject.keys.sort_by_key(|access| !access.operation.is_write());
+            }
             // A lagging member learns of a token during the call.
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);

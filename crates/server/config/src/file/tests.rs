@@ -1,5 +1,5 @@
 use super::super::table::FLAGS;
-use super::{ConfigFile, LISTS, SECTIONS, WITHOUT_KEY, top_level};
+use super::{ConfigFile, LISTS, OWN_LISTS, SECTIONS, WITHOUT_KEY, top_level};
 
 fn read(text: &str) -> ConfigFile {
     ConfigFile::parse(text.as_bytes()).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -173,7 +173,27 @@ fn the_tables_name_flags() {
         assert!(is_flag(name) && top_level(name).is_none(), "{name}");
     }
     let in_sections = SECTIONS.iter().flat_map(|section| section.keys).map(|(_, flag)| *flag);
-    for name in in_sections.chain(LISTS).filter(|name| !name.is_empty()) {
+    for name in in_sections.chain(LISTS).chain(OWN_LISTS).filter(|name| !name.is_empty()) {
         assert!(is_flag(name), "{name}");
     }
+}
+
+#[test]
+fn each_item_of_a_list_is_one_value() {
+    let config = |text: &str| {
+        let file = ConfigFile::parse(text.as_bytes()).unwrap();
+        crate::Config::from_settings(&crate::Settings::with_values_of(file, Vec::new()).unwrap())
+            .unwrap()
+    };
+    let listed = config(
+        "audit-log-outputs: a,b.log\naudit-log-exclude-prefixes: ['/a,/b', ' c']\n\
+         peer-transport-security: {allowed-cn: ['Doe, Jane']}",
+    );
+    assert_eq!(listed.cluster.audit.outputs, [crate::LogOutput::File("a,b.log".into())]);
+    assert_eq!(listed.cluster.audit.excluded_prefixes, ["/a,/b", " c"]);
+    assert!(format!("{:?}", listed.peer_tls).contains("\"Doe, Jane\""));
+    for text in ["tls-san: [a, b]", "tls-san: a,b"] {
+        assert_eq!(ConfigFile::parse(text.as_bytes()).unwrap().values, [("tls-san", "a,b".into())]);
+    }
+    assert!(ConfigFile::parse(b"log-outputs: stderr").unwrap_err().contains("[]string"));
 }

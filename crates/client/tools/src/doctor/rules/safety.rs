@@ -32,6 +32,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut R
         Err(why) => report.skip("authentication", why),
     }
     report.findings.extend(peers_without_tls(now));
+    report.findings.extend(dropped_audit_records(now));
     super::backups::check(evidence, options, report);
     match &evidence.open_for {
         Ok(None) => {}
@@ -175,6 +176,22 @@ fn auth_disabled(evidence: &Evidence) -> Finding {
     Finding::new(Check::AuthDisabled, severity, "authentication is disabled")
         .because([format!("{clients} may read and change all keys, users and members")])
         .mend(advice, "etcdctl user add root && etcdctl user grant-role root root")
+}
+
+fn dropped_audit_records(now: &Survey) -> Option<Finding> {
+    let counts = now.measured().filter_map(|(member, page)| {
+        Some((member, page.value("etcdd_audit_records_dropped_total").filter(|it| *it > 0.0)?))
+    });
+    let (members, counts): (Vec<&Member>, Vec<f64>) = counts.unzip();
+    members.first()?;
+    let line = |(member, count): (&&Member, f64)| {
+        format!("{} has dropped {count} records since its start", member.label())
+    };
+    let evidence = Vec::from_iter(members.iter().zip(counts).map(line));
+    let advice = "an output is full, failing or too slow; the member's log says which";
+    let finding = Finding::new(Check::AuditDropped, Severity::Warning, "the audit log has gaps");
+    let command = "journalctl -u etcdd --grep 'dropped audit records'";
+    Some(finding.because(evidence).of(members).mend(advice, command))
 }
 
 fn peers_without_tls(now: &Survey) -> Option<Finding> {
