@@ -24,7 +24,8 @@ pub enum Release {
 }
 
 impl Release {
-    fn commit(self) -> &'static str {
+    /// The commit of the release.
+    pub fn commit(self) -> &'static str {
         match self {
             Self::V0_1_0 => "826e2c9",
             Self::V0_1_1 => "93cde8e",

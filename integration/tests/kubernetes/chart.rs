@@ -1,9 +1,11 @@
 //! The steps of `docs/guide/helm.md`, on one node with a real kubelet and containerd.
 
+mod gitops;
+
 use std::process::Command;
 use std::thread;
 
-use integration::{Process, Server, Tools, eventually};
+use integration::{Process, Release, Server, Tools, eventually};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -85,6 +87,52 @@ fn an_upgrade_keeps_the_quorum_and_repairs_broken_pods() {
     }
 }
 
+/// With this gate, Kubernetes counts the broken pod as unavailable, and does not replace it.
+#[test]
+fn a_rollback_repairs_a_pod_with_the_max_unavailable_gate() {
+    let mut site = Site::start_with("MaxUnavailableStatefulSet=true", "");
+    site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
+    site.attempt(&upgrade("flags.no-such-flag=true,hook.timeoutSeconds=30")).expect_err("a typo");
+    wait_for("no-such-flag", || site.attempt("kubectl logs etcd-2"));
+    site.write_during("helm rollback etcd 1");
+    site.check(3);
+}
+
+#[test]
+fn a_release_of_0_1_4_upgrades_without_losing_a_client_and_can_then_distrust_the_root() {
+    let old = Server::of_release(Release::V0_1_4).path;
+    let image = format!("{} {REPOSITORY}/etcd:3.7.5-4", old.display());
+    let mut site = Site::start_with("MaxUnavailableStatefulSet=false", &image);
+    let mut git = Command::new("git");
+    git.args(["-C", CHART, "archive", "--prefix=etcdd/", Release::V0_1_4.commit(), "--output"]);
+    integration::succeed(git.arg(site.node.path("/run/old.tgz")));
+    let secrets = "tls.peerSecret=own-peer,tls.serverSecret=own-server,tls.clientSecret=own-root";
+    site.run(&format!(
+        "helm install etcd /run/old.tgz --values=/run/values.yaml --set={secrets} --wait"
+    ));
+    site.write_during(&format!("helm upgrade etcd {CHART} --reset-then-reuse-values --wait"));
+    site.check(3);
+    let as_root =
+        |issuer: &str| etcdctl("get key").replace("/root.crt", &format!("/{issuer}-root.crt"));
+    site.run(&as_root("sibling"));
+
+    site.run(&upgrade("tls.trustBundle.configMap=issuer,tls.trustBundle.key=own.crt --wait"));
+    site.retry(&as_root("own"));
+    site.attempt(&as_root("sibling")).expect_err("only the own issuer is trusted");
+}
+
+#[test]
+fn the_chart_warns_about_an_issuer_without_a_trust_bundle() {
+    let notes = |values: &str| {
+        let issuer = "tls.certManager.enabled=true,tls.certManager.issuerRef.name=company";
+        let mut helm = Command::new(Tools::installed().kubernetes().join("helm"));
+        helm.args(["install", "etcd", CHART, "--dry-run=client", "--set", issuer, "--set", values]);
+        finish(Process::spawn(helm.env("KUBECONFIG", "/dev/null"), None)).unwrap()
+    };
+    assert!(notes("replicas=3").contains("trust its whole root"));
+    assert!(!notes("tls.trustBundle.secret=own").contains("trust its whole root"));
+}
+
 #[test]
 fn a_pod_that_fails_during_an_update_pauses_it() {
     let mut site = Site::start();
@@ -159,6 +207,8 @@ fn the_chart_rejects_values_that_cannot_work() {
         ("tls.serverSecret=a,tls.certManager.enabled=true", "from the same CA"),
         ("replicas=5,flags.force-new-cluster=true", "name one in recoverFrom"),
         ("recoverFrom=etcd-3", "must name a pod"),
+        ("tls.trustBundle.secret=a", "has no effect without"),
+        ("tls.trustBundle.secret=a,tls.trustBundle.configMap=b", "only one of"),
     ] {
         let error = render(values).expect_err(values);
         assert!(error.contains(reason), "{error}");
@@ -240,12 +290,17 @@ struct Site {
 
 impl Site {
     fn start() -> Self {
+        Self::start_with("MaxUnavailableStatefulSet=false", "")
+    }
+
+    /// `images` has the paths of further servers, each followed by the name of its image.
+    fn start_with(feature_gates: &str, images: &str) -> Self {
         let folder = TempDir::with_prefix("etcdd-chart-").expect("a temporary folder");
         let network = Network::new();
         let node = network.node(1, folder.path());
         let start = format!(
-            "unshare --pid --kill-child --mount-proc {SCRIPTS}/start-node {} {} \
-             {REPOSITORY}/etcd:{TAG}",
+            "unshare --pid --kill-child --mount-proc {SCRIPTS}/start-node {} {feature_gates} {} \
+             {REPOSITORY}/etcd:{TAG} {images}",
             node.address,
             Server::under_test().path.display()
         );

@@ -45,12 +45,19 @@ tls:
   clientSecret: ""
   # Whether clients need a certificate from the ca.crt of serverSecret.
   clientCertAuth: true
+  # The CAs that members trust for clients and peers, from a Secret or a ConfigMap. By default, they
+  # trust the ca.crt of serverSecret and peerSecret.
+  trustBundle:
+    secret: ""
+    configMap: ""
+    key: ca.crt
   # Lets cert-manager provide the Secrets that are not named above.
   certManager:
     enabled: false
     # Set this to false for an existing release without peerSecret.
     peers: true
     # An issuer that signs only for this release, and fills in ca.crt. By default, the chart creates one.
+    # WARNING: an intermediate issuer makes the members trust its whole root, unless you set trustBundle.
     issuerRef: {}
     # Extra names for the server certificate.
     dnsNames: []

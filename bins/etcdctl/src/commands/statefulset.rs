@@ -7,6 +7,7 @@
 
 mod api;
 
+use std::env;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -21,12 +22,20 @@ use crate::flags::{Flag, FlagType};
 
 type Command = crate::command::Command<Call>;
 
-pub(crate) static COMMANDS: [Command; 2] = [
+pub(crate) static COMMANDS: [Command; 3] = [
     Command::new("pause", "", "Sets the target members, and pauses updates.", pause)
         .examples(&[
             "etcdctl kubernetes pause --statefulset etcd --run 7 --members etcd-0 --voters 1",
         ])
         .flags(&FLAGS),
+    Command::new("resize", "", "Sets the target members, if the Service exists.", resize)
+        .examples(&["etcdctl kubernetes resize --service etcd --members etcd-0 --voters 1"])
+        .flags(&[
+            MEMBERS,
+            Flag::new("service", FlagType::String, "name of the Service in this pod's namespace"),
+            VOTERS,
+            WAIT,
+        ]),
     Command::new(
         "resume",
         "",
@@ -38,12 +47,18 @@ pub(crate) static COMMANDS: [Command; 2] = [
 ];
 
 const FLAGS: [Flag; 5] = [
-    Flag::new("members", FlagType::Strings, "names of the pods to keep"),
+    MEMBERS,
     Flag::new("run", FlagType::String, "ID that the two hooks of one upgrade share"),
     Flag::new("statefulset", FlagType::String, "name of the StatefulSet in this pod's namespace"),
-    Flag::new("voters", FlagType::Int, "target number of voters"),
-    Flag::new("wait", FlagType::Duration, "how long to wait for the members"),
+    VOTERS,
+    WAIT,
 ];
+const MEMBERS: Flag = Flag::new("members", FlagType::Strings, "names of the pods to keep");
+const VOTERS: Flag = Flag::new("voters", FlagType::Int, "target number of voters");
+const WAIT: Flag = Flag::new("wait", FlagType::Duration, "how long to wait for the members");
+
+/// The annotation that the StatefulSet and the hook of one upgrade share.
+const MANIFEST: &str = "etcdd/manifest";
 
 /// The annotation that tells a pause from an operator's own update strategy. Its value is
 /// `--run`, because the hook of an interrupted upgrade may still run during a later one.
@@ -87,6 +102,10 @@ fn pause(call: &Call) -> Result<(), Failure> {
         let hint = format!("Without a quorum, keep the voters and replicas at {present}.");
         autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
+    // `kubectl apply` starts both hooks after the change, so the second one may have ended already.
+    if set["metadata"]["annotations"][PAUSED].is_null() && is_applied(&api, &set)? {
+        return write_out(b"The StatefulSet has these values already.\n");
+    }
     let is_default = partition(&set) == Some(0);
     if !is_default && set["metadata"]["annotations"][PAUSED].is_null() {
         return write_out(b"The StatefulSet has its own update strategy, which stays.\n");
@@ -101,6 +120,26 @@ fn pause(call: &Call) -> Result<(), Failure> {
         Some(_) => Strategy::OnDelete,
     };
     api.statefulset(Method::PATCH, Some(strategy.patch(call))).map(drop)
+}
+
+/// Whether the StatefulSet is from the same manifest as this hook.
+fn is_applied(api: &KubernetesApi<'_>, set: &Value) -> Result<bool, Failure> {
+    // The chart of release 0.1.4 neither names the job nor lets it be read.
+    let Ok(name) = env::var("ETCDD_HOOK_JOB") else { return Ok(false) };
+    let own = &api.job(&name)?.unwrap_or_default()["metadata"]["annotations"][MANIFEST];
+    Ok(own.is_string() && *own == set["metadata"]["annotations"][MANIFEST])
+}
+
+/// The first hook without access to Kubernetes. A pod has variables for each existing Service.
+fn resize(call: &Call) -> Result<(), Failure> {
+    let service = call.flags.string("service");
+    if service.is_empty() || env::var_os("KUBERNETES_SERVICE_HOST").is_none() {
+        return Err(Failure::arguments("this command needs --service, and must run in a pod"));
+    }
+    match env::var_os(format!("{}_SERVICE_HOST", service.to_uppercase().replace('-', "_"))) {
+        Some(_) => autopilot::set(call),
+        None => write_out(b"The Service does not exist yet, so there is no cluster to resize.\n"),
+    }
 }
 
 fn resume(call: &Call) -> Result<(), Failure> {
@@ -158,11 +197,12 @@ fn advance(call: &Call, api: &KubernetesApi<'_>) -> Result<Option<String>, Failu
         request(Strategy::Partition(next))?;
         return Ok(Some(format!("{} is restarting", pods[next].name)));
     }
-    if partition.is_none() {
-        for pod in replaceable(&pods, call.flags.int("voters")) {
-            let options = json!({ "preconditions": { "uid": pod.uid } });
-            api.pod(Method::DELETE, &pod.name, Some(options))?;
-        }
+    // With the feature gate `MaxUnavailableStatefulSet`, Kubernetes leaves a broken pod as it is.
+    let gets_template =
+        |pod: &&PodState| pods.iter().skip(partition.unwrap_or(0)).any(|it| it.name == pod.name);
+    for pod in replaceable(&pods, call.flags.int("voters")).into_iter().filter(gets_template) {
+        let options = json!({ "preconditions": { "uid": pod.uid } });
+        api.pod(Method::DELETE, &pod.name, Some(options))?;
     }
     let unready = Vec::from_iter(pods.iter().filter(|pod| !pod.is_ready).map(|pod| &*pod.name));
     Ok(Some(format!("these pods are not ready: {}", unready.join(", "))))

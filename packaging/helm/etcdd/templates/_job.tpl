@@ -1,17 +1,26 @@
 {{/* The spec of a job that runs etcdctl. It takes the chart's context, and the words of the command. */}}
 {{- define "etcdd.job" -}}
 {{- $command := rest . }}
-{{- $usesApi := eq (first $command) "kubernetes" }}
+{{- $usesApi := has (last $command) (list "pause" "resume") }}
+{{- /* Argo CD runs the first hook before an installation too, when no Secret exists yet. */}}
+{{- $isFirst := has (last $command) (list "pause" "resize") }}
 {{- with first . }}
 {{- $name := include "etcdd.name" . }}
 {{- $tls := include "etcdd.tls" . | fromJson }}
 {{- $password := include "etcdd.passwordVolume" . }}
+{{- if and $password $isFirst }}
+  {{- $password = print $password "\n    optional: true" }}
+{{- end }}
 {{- $hasCertificate := and $tls.serverSecret $tls.clientCertAuth }}
 {{- $env := .Values.hook.env | default list }}
 {{- $logsIn := and $password (not $hasCertificate) (not (contains "ETCDCTL_USER" (toJson $env))) }}
 {{- if $logsIn }}
   {{- $env = append $env (dict "name" "ETCDCTL_USER" "value" "root") }}
   {{- $env = append $env (dict "name" "ETCDD_PASSWORD_FILE" "value" "/etc/etcdd/root/password") }}
+{{- end }}
+{{- if eq (last $command) "pause" }}
+  {{- /* A variable, because an image of release 0.1.4 would reject a flag. */}}
+  {{- $env = append $env (dict "name" "ETCDD_HOOK_JOB" "value" (print $name "-members")) }}
 {{- end -}}
 activeDeadlineSeconds: {{ int .Values.hook.timeoutSeconds }}
 template:
@@ -24,6 +33,8 @@ template:
     {{- if $usesApi }}
     serviceAccountName: {{ $name }}-hook
     {{- end }}
+    {{- /* `resize` learns from the variables of the Service whether the release exists. */}}
+    enableServiceLinks: {{ eq (last $command) "resize" }}
     {{- include "etcdd.pod" . | nindent 4 }}
     restartPolicy: Never
     terminationGracePeriodSeconds: 1
@@ -36,6 +47,9 @@ template:
           {{- if $usesApi }}
           - --statefulset={{ $name }}
           - --run={{ .Release.Revision }}
+          {{- end }}
+          {{- if eq (last $command) "resize" }}
+          - --service={{ $name }}
           {{- end }}
           - --voters={{ include "etcdd.voters" . }}
           - --members={{ range until (int .Values.replicas) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}{{ end }}
@@ -61,9 +75,9 @@ template:
           {{- end }}
     volumes:
       {{- if $hasCertificate }}
-      - { name: client, secret: { secretName: {{ quote $tls.clientSecret }} } }
+      - { name: client, secret: { secretName: {{ quote $tls.clientSecret }}, optional: {{ $isFirst }} } }
       {{- else if $tls.serverSecret }}
-      - { name: client, secret: { secretName: {{ quote $tls.serverSecret }}, items: [{ key: ca.crt, path: ca.crt }] } }
+      - { name: client, secret: { secretName: {{ quote $tls.serverSecret }}, optional: {{ $isFirst }}, items: [{ key: ca.crt, path: ca.crt }] } }
       {{- end }}
       {{- if $logsIn }}
       {{- $password | nindent 6 }}

@@ -39,6 +39,25 @@ that release 0.1.3 lacks with a default of their own.
 {{- end }}
 {{- end }}
 
+{{/* The volume with the CAs that members trust, if a value names them. */}}
+{{- define "etcdd.trustVolume" -}}
+{{- $bundle := .Values.tls.trustBundle | default dict }}
+{{- $items := list (dict "key" ($bundle.key | default "ca.crt") "path" "ca.crt") | toJson }}
+{{- if $bundle.secret -}}
+- { name: trust, secret: { secretName: {{ quote $bundle.secret }}, items: {{ $items }} } }
+{{- else if $bundle.configMap -}}
+- { name: trust, configMap: { name: {{ quote $bundle.configMap }}, items: {{ $items }} } }
+{{- end }}
+{{- end }}
+
+{{/* A digest of the StatefulSet and the revision. It is empty while it is being computed. */}}
+{{- define "etcdd.manifest" -}}
+{{- if not .isForDigest }}
+{{- $rendered := include (print .Template.BasePath "/statefulset.yaml") (set (omit . "isForDigest") "isForDigest" true) }}
+{{- print .Release.Revision $rendered | sha256sum | trunc 16 | quote }}
+{{- end }}
+{{- end }}
+
 {{/* The name that stands for all pods, and the domain of their own names. */}}
 {{- define "etcdd.domain" -}}
 {{ include "etcdd.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
@@ -84,9 +103,7 @@ labels:
 {{- end }}
 
 {{- define "etcdd.pod" -}}
-{{- /* A Service named etcd would add variables that look like flags. */ -}}
-enableServiceLinks: false
-{{- $context := .Values.podSecurityContext | default dict }}
+{{- $context := .Values.podSecurityContext | default dict -}}
 securityContext: {{ toJson (ternary (omit $context "fsGroup" "runAsGroup" "runAsUser") $context (eq true .Values.arbitraryUid)) }}
 {{- range $key, $value := pick .Values "nodeSelector" "priorityClassName" "tolerations" }}
 {{- if $value }}

@@ -47,6 +47,10 @@ rules:
     resources: [pods]
     resourceNames: [{{ range until (int .Values.replicas) }}{{ if . }}, {{ end }}{{ $name }}-{{ . }}{{ end }}]
     verbs: [get, delete]
+  - apiGroups: [batch]
+    resources: [jobs]
+    resourceNames: [{{ $name }}-members]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -60,6 +64,8 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "etcdd.hook" (list . "members" "pre-upgrade,pre-rollback" 0) | nindent 2 }}
+    {{- /* Not in the pod's template, which `kubectl apply` cannot change. */}}
+    etcdd/manifest: {{ include "etcdd.manifest" . }}
 spec:
   {{- include "etcdd.job" (list . "kubernetes" "pause") | nindent 2 }}
 ---
@@ -85,6 +91,8 @@ kind: Job
 metadata:
   {{- include "etcdd.hook" (list . "members" $events 0) | nindent 2 }}
 spec:
-  {{- include "etcdd.job" $set | nindent 2 }}
+  {{- /* The images of releases up to 0.1.4 lack the command that also passes without a cluster. */}}
+  {{- $isOld := regexMatch "^3\\.7\\.[0-5]-[0-4]($|@)" .Values.image.tag }}
+  {{- include "etcdd.job" (ternary $set (list . "kubernetes" "resize") $isOld) | nindent 2 }}
 {{- end }}
 {{- end }}

@@ -2,6 +2,7 @@
 {{- $tls := include "etcdd.tls" . | fromJson }}
 {{- $backup := .Values.backup }}
 {{- $password := include "etcdd.passwordVolume" . }}
+{{- $trust := include "etcdd.trustVolume" . }}
 {{- $env := .Values.env | default list }}
 {{- /* A variable, because an image of release 0.1.3 would reject the flag. */}}
 {{- if and (or $backup.bucket $backup.claim) (dig "spill" true $backup) (not (get (.Values.flags | default dict) "backup-spill-dir")) }}
@@ -17,6 +18,7 @@ metadata:
   annotations:
     etcdd/chart: {{ quote .Template.BasePath }}
     etcdd/founders: {{ include "etcdd.founders" . }}
+    etcdd/manifest: {{ include "etcdd.manifest" . }}
     etcdd/size: {{ include "etcdd.voters" . }} of {{ .Values.replicas }}
 spec:
   replicas: {{ .Values.replicas }}
@@ -35,6 +37,8 @@ spec:
       {{- end }}
     spec:
       automountServiceAccountToken: false
+      {{- /* A Service named etcd would add variables that look like flags. */}}
+      enableServiceLinks: false
       {{- include "etcdd.pod" . | nindent 6 }}
       {{- range $key, $value := pick .Values "affinity" "serviceAccountName" }}
       {{- if $value }}
@@ -68,7 +72,7 @@ spec:
             - --cert-file=/etc/etcdd/server/tls.crt
             - --key-file=/etc/etcdd/server/tls.key
             {{- if $tls.clientCertAuth }}
-            - --trusted-ca-file=/etc/etcdd/server/ca.crt
+            - --trusted-ca-file=/etc/etcdd/{{ if $trust }}trust{{ else }}server{{ end }}/ca.crt
             - --client-cert-auth
             {{- end }}
             {{- end }}
@@ -78,7 +82,7 @@ spec:
             {{- if $tls.peerSecret }}
             - --peer-cert-file=/etc/etcdd/peer/tls.crt
             - --peer-key-file=/etc/etcdd/peer/tls.key
-            - --peer-trusted-ca-file=/etc/etcdd/peer/ca.crt
+            - --peer-trusted-ca-file=/etc/etcdd/{{ if $trust }}trust{{ else }}peer{{ end }}/ca.crt
             - --peer-client-cert-auth
             # DNS learns a new pod's address late, so the name in the certificate identifies a peer.
             - --peer-skip-client-san-verification
@@ -135,6 +139,9 @@ spec:
             {{- if $password }}
             - { name: root, mountPath: /etc/etcdd/root, readOnly: true }
             {{- end }}
+            {{- if $trust }}
+            - { name: trust, mountPath: /etc/etcdd/trust, readOnly: true }
+            {{- end }}
             {{- if $backup.claim }}
             - { name: backups, mountPath: /var/backups }
             {{- end }}
@@ -146,6 +153,7 @@ spec:
       volumes:
         - { name: tmp, emptyDir: {} }
         {{- $password | nindent 8 }}
+        {{- $trust | nindent 8 }}
         {{- with $backup.claim }}
         - { name: backups, persistentVolumeClaim: { claimName: {{ quote . }} } }
         {{- end }}

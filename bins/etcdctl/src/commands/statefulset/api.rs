@@ -63,6 +63,11 @@ impl<'a> KubernetesApi<'a> {
         self.request(method, &format!("/api/v1/namespaces/{}/pods/{name}", self.namespace), body)
     }
 
+    pub(super) fn job(&self, name: &str) -> Result<Option<Value>, Failure> {
+        let path = format!("/apis/batch/v1/namespaces/{}/jobs/{name}", self.namespace);
+        self.request(Method::GET, &path, None)
+    }
+
     fn request(
         &self,
         method: Method,
