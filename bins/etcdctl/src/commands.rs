@@ -21,6 +21,7 @@ pub(crate) mod member;
 pub(crate) mod migrate;
 pub(crate) mod mirror;
 pub(crate) mod own;
+mod revocation;
 pub(crate) mod role;
 pub(crate) mod snapshot;
 pub(crate) mod statefulset;

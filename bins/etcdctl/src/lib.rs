@@ -35,6 +35,7 @@ mod password;
 mod print;
 mod profile;
 mod progress;
+mod prompt;
 mod signals;
 mod tree;
 mod v2;

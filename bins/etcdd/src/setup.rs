@@ -3,13 +3,16 @@
 //!
 //! Each step can be repeated, and the member's configuration is written last.
 
+mod configuration;
 mod force;
 mod init;
 mod join;
 mod launch;
 mod relocate;
 mod restore;
+mod retry;
 mod site;
+mod unit;
 mod verify;
 
 use std::process::ExitCode;
@@ -42,7 +45,8 @@ static COMMANDS: [Command<Parsed>; 4] = [
         "[token] [-- --flag=value...]",
         "Adds this machine to a cluster, and starts its member.\n\n\
          Flags after `--` are those of this member. On a machine that is set up, this command\n\
-         needs no token, and only starts the member.",
+         needs no token, and only starts the member. With a token and another --address, it\n\
+         also moves that machine.",
         |flags| prepare_and_start(Site::new(flags), join::run),
     )
     .examples(&["etcdd join --token-file token"])
@@ -51,8 +55,9 @@ static COMMANDS: [Command<Parsed>; 4] = [
         "move",
         "",
         "Changes the address of this machine, and starts its member with the same data.\n\n\
-         The other voters must have a quorum, except with --force. Stop the member first if\n\
-         systemd does not run it. After an interruption, repeat the command.",
+         A running peer must reach the new address. The other voters must have a quorum, except\n\
+         with --force. Stop the member first if systemd does not run it. After an interruption,\n\
+         repeat the command.",
         |flags| prepare_and_start(Site::existing(flags), relocate::run),
     )
     .examples(&["etcdd move --address 10.0.0.9"])
@@ -91,6 +96,7 @@ fn prepare_and_start(
 ) -> Result<(), Failure> {
     let run = || {
         let site = site?;
+        site.loader.adopt_bucket_variables()?;
         let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
         match force::is_requested(&site) {
             true => runtime.block_on(force::run(&site))?,

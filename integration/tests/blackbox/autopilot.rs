@@ -1,14 +1,18 @@
 //! Clusters that look after themselves.
 
 mod access;
+mod access_model;
 mod applications;
 mod backups;
 mod chains;
 mod disasters;
+mod files;
 pub(crate) mod identities;
+mod leaks;
 mod machines;
 mod members;
 mod released;
+mod revocation;
 mod rotation;
 mod settings;
 mod setup;
@@ -16,8 +20,9 @@ mod writers;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-use integration::{Cluster, Etcdctl, Machine, PATIENCE, Server, eventually};
+use integration::{Cluster, Etcdctl, Machine, PATIENCE, Process, Server, eventually};
 use serde_json::Value;
 
 /// Keys of age that protect nothing but these tests. The first one belongs to the recipient.
@@ -65,6 +70,32 @@ pub(crate) fn three_machines(flags: &[&str]) -> ([Machine; 3], String) {
 fn check_fails(etcdctl: &Etcdctl, line: &str, text: &str) {
     let error = etcdctl.attempt(&Vec::from_iter(line.split(' '))).expect_err(line);
     assert!(error.contains(text), "{line}: {error}");
+}
+
+/// Runs a command whose words have no spaces. It must succeed. Returns its standard error.
+#[track_caller]
+fn remarks(etcdctl: &Etcdctl, line: &str) -> String {
+    let output = etcdctl.output(&Vec::from_iter(line.split(' ')), "");
+    let remarks = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{line}: {remarks}");
+    remarks
+}
+
+/// Runs a program with a terminal. Its input and output are those of the returned process.
+fn in_terminal(command: &Command) -> Process {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = String::from_iter(words.map(|word| format!(" '{}'", word.display())));
+    Process::spawn(Command::new("script").args(["-qec", &format!("exec{line}"), "/dev/null"]), None)
+}
+
+/// Runs `etcdctl` with a terminal, and types these replies. Returns whether it has succeeded, and
+/// what the terminal shows.
+fn converse(etcdctl: &Etcdctl, line: &str, replies: &[&str]) -> (bool, String) {
+    let mut command = Command::new(&etcdctl.path);
+    command.args(&etcdctl.flags).args(["--endpoints", &etcdctl.endpoints[0]]).args(line.split(' '));
+    let mut terminal = in_terminal(&command);
+    replies.iter().for_each(|reply| terminal.tell(reply));
+    (terminal.wait(PATIENCE).expect("it exits").success(), terminal.lines().join("\n"))
 }
 
 /// Adds a line to a machine's `etcdd.conf`.

@@ -81,7 +81,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "ci",
         about: "the black-box tests and simulations that every change must pass",
-        tools: "client-nemesis docs etcd-3.5.1 etcd-3.7 iproute2",
+        tools: "client-nemesis docs etcd-3.5.1 etcd-3.7 iproute2 openssl",
         steps: &[
             integration("differential", Except(&[NOT_IN_CI]), Debug, Parallel),
             integration("blackbox", OnlyExcept(CI_BLACKBOX, NOT_IN_CI), Debug, Parallel),
@@ -94,7 +94,8 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "blackbox",
         about: "the release build in real clusters",
-        tools: "docs etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 openssl pgbouncer postgresql",
+        tools: "docs etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2 openssl pgbouncer \
+            postgresql",
         steps: &[integration(
             "blackbox",
             Except(&[COMPONENTS, ECOSYSTEM, CHAOS, UPGRADES, RUNBOOKS]),
@@ -105,7 +106,7 @@ pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "upgrades",
         about: "rolling upgrades from every release, and clusters with older members",
-        tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2",
+        tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2 openssl",
         steps: &[
             integration("blackbox", Only(UPGRADES), Debug, Parallel),
             Driver("nemesis", || nemesis(Debug, "304")),

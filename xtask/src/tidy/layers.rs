@@ -567,6 +567,7 @@ const LAYERS: &[Layer] = &[
             "crates/core/recovery",
             "crates/core/state",
             "crates/core/upkeep",
+            "crates/etcd/go",
             "crates/etcd/pki",
             "crates/etcd/proto",
             "crates/etcd/tls",

@@ -72,8 +72,7 @@ pub(super) fn ask<T>(
     if !matches!(settings.format, Format::Json | Format::Simple | Format::Table) {
         return Err(Failure::feature("this command prints only simple, table or json"));
     }
-    let timeout = settings.command_timeout * if settings.is_command_timeout_set { 1 } else { 4 };
-    call.wait(work(call.client()?.with_timeout(Some(timeout))))?.map_err(|error| match error {
+    attempt(call, work)?.map_err(|error| match error {
         Error::Refused { code: Code::Unimplemented, message, .. }
             if message.starts_with("unknown") =>
         {
@@ -84,6 +83,27 @@ pub(super) fn ask<T>(
         Error::Refused { message, .. } => Failure::new(Exit::Error, message),
         error => no_answer(error),
     })
+}
+
+/// Like [`ask`], but `None` if the endpoint lacks the call.
+pub(super) fn ask_if_known<T>(
+    call: &Call,
+    work: impl AsyncFnOnce(Client) -> Result<T, Error>,
+) -> Result<Option<T>, Failure> {
+    ask(call, async |client| match work(client).await {
+        Err(Error::Refused { code: Code::Unimplemented, .. }) => Ok(None),
+        outcome => outcome.map(Some),
+    })
+}
+
+/// Like [`ask`], in any output format, and with the error as it is.
+pub(super) fn attempt<T>(
+    call: &Call,
+    work: impl AsyncFnOnce(Client) -> Result<T, Error>,
+) -> Result<Result<T, Error>, Failure> {
+    let settings = call.settings()?;
+    let timeout = settings.command_timeout * if settings.is_command_timeout_set { 1 } else { 4 };
+    call.wait(work(call.client()?.with_timeout(Some(timeout))))
 }
 
 /// The registry and the members.

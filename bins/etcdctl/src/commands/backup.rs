@@ -102,6 +102,12 @@ pub(crate) fn save(call: &Call) -> Result<(), Failure> {
         eprintln!("Warning: it is unknown whether this backup continues the earlier ones: {why}");
         warn_about_holds(call, &run(call, backup::overview(&store))?)?;
     }
+    if let Some(name) = saved.leaked_recipient {
+        eprintln!(
+            "Warning: the private key of {name} has leaked, so this backup lacks the CAs, and its \
+             data is exposed; use a new key in --encrypt-to"
+        );
+    }
     if let Some(why) = saved.leftover {
         eprintln!("Warning: {why}");
     }

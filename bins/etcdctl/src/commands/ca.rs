@@ -1,7 +1,10 @@
 //! The commands of `ca`. etcd's `etcdctl` does not have them.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+use backup::Recipients;
+use client::Client;
 use proto::autopilotpb::ca_rotate_request::Step;
 use proto::autopilotpb::{CaRotateRequest, CaStatusResponse};
 use proto::message;
@@ -10,13 +13,14 @@ use serde_json::json;
 use super::autopilot::{ask, show, tabulate};
 use super::credentials::at_voter;
 use crate::call::Call;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType};
+use crate::prompt;
 
 type Command = crate::command::Command<Call>;
 
 pub(crate) static COMMANDS: [Command; 6] = [
-    Command::new("abort", "", "Drops the new CAs. This is possible until reissue.", |call| {
+    Command::new("abort", "", "Undoes reissue, or else drops the new CAs.", |call| {
         rotate(call, Step::Abort)
     })
     .examples(&["etcdctl ca abort"])
@@ -39,11 +43,16 @@ pub(crate) static COMMANDS: [Command; 6] = [
     )
     .examples(&["etcdctl ca reissue"])
     .flags(&[FORCE]),
-    Command::new("start", "", "Step 1: trusts a new client CA and a new peer CA.", |call| {
-        rotate(call, Step::Start)
-    })
+    Command::new(
+        "start",
+        "",
+        "Step 1: trusts a new client CA and a new peer CA.\n\n\
+         It first shuts out what has leaked, which would get the new keys too. In a terminal, it\n\
+         asks for that unless a flag names it.",
+        |call| rotate(call, Step::Start),
+    )
     .examples(&[
-        "etcdctl ca start",
+        "etcdctl ca start --lost-machine m3",
         "etcdctl ca start --authority-cert chain.crt --authority-key new.key",
     ])
     .flags(&[
@@ -54,6 +63,18 @@ pub(crate) static COMMANDS: [Command; 6] = [
         ),
         Flag::new("authority-key", FlagType::String, "PEM file with its key"),
         Flag::new("force", FlagType::Bool, "replace your own client CA with a generated one"),
+        Flag::new("leaked-backup-key", FlagType::Strings, "public key of each leaked backup key"),
+        Flag::new("lost-machine", FlagType::Strings, "remove these machines first"),
+        Flag::new(
+            "new-backup-key",
+            FlagType::Strings,
+            "public keys that replace the leaked ones in scheduled backups; by default, all",
+        ),
+        Flag::new(
+            "nothing-leaked",
+            FlagType::Bool,
+            "no machine is lost, and no backup key has leaked",
+        ),
     ]),
     Command::new(
         "status",
@@ -75,8 +96,11 @@ const AFTER_START: &str = "The members trust the old and the new CAs. Next:
   3. Run `etcdctl ca reissue`. This also revokes all join tokens.";
 
 const AFTER_REISSUE: &str = "The members move to the new CAs, and still trust the old ones. Next:
-  1. Check that your clients work.
-  2. Run `etcdctl ca finish`.";
+  1. Restart each client, and check that it works. The members cannot know which CAs a client
+     trusts, and an open connection keeps working with the old one.
+  2. Run `etcdctl ca finish`. Until then, `etcdctl ca abort` returns to the old certificates.";
+
+const LEAK_FLAGS: [&str; 3] = ["lost-machine", "leaked-backup-key", "new-backup-key"];
 
 const AFTER_FINISH: &str = "The old keys grant nothing. Next:
   1. Run `etcdctl cert issue USER --renew --dir DIR` again, so that clients drop the old CA.
@@ -110,10 +134,103 @@ fn rotate(call: &Call, step: Step) -> Result<(), Failure> {
             return Err(Failure::arguments("--authority-cert and --authority-key need each other"));
         }
     }
-    let is_finishing = step == Step::Finish && fetch(call)?.phase != "idle";
-    let rotate = async |client: &client::Client| client.ca_rotate(request.clone()).await;
-    let status = ask(call, async |client| at_voter(&client, rotate).await)?;
-    if is_finishing { print_with(call, &status, AFTER_FINISH) } else { print(call, &status) }
+    let before = fetch(call)?;
+    match (step, &*before.phase) {
+        (Step::Start, _) => name_leaks(call, &before, &mut request)?,
+        (Step::Finish, "reissuing") => confirm_unverified(call, &before)?,
+        _ => {}
+    }
+    let has_leaks = [&request.lost_machines, &request.leaked_recipients, &request.new_recipients]
+        .iter()
+        .any(|list| !list.is_empty());
+    let rotate = async |client: &Client| {
+        // An older release would ignore these fields. A replica passes the call on to a voter.
+        match has_leaks && !client.ca_status(Default::default()).await?.handles_leaks {
+            true => Ok(None),
+            false => client.ca_rotate(request.clone()).await.map(Some),
+        }
+    };
+    let status = ask(call, async |client| at_voter(&client, rotate).await)?.ok_or_else(|| {
+        let how = "run `member remove` and `config set` yourself, and then pass --nothing-leaked";
+        Failure::feature(format!("the member runs an older release; {how}"))
+    })?;
+    status.notes.iter().for_each(|note| eprintln!("{note}"));
+    status.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    match step == Step::Finish && before.phase != "idle" {
+        true => print_with(call, &status, AFTER_FINISH),
+        false => print(call, &status),
+    }
+}
+
+/// Takes what has leaked from the flags, or asks for it.
+fn name_leaks(
+    call: &Call,
+    status: &CaStatusResponse,
+    request: &mut CaRotateRequest,
+) -> Result<(), Failure> {
+    let (flags, is_harmless) = (&call.flags, call.flags.bool("nothing-leaked"));
+    [request.lost_machines, request.leaked_recipients, request.new_recipients] =
+        LEAK_FLAGS.map(|name| flags.strings(name).to_vec());
+    let given = Vec::from_iter(LEAK_FLAGS.into_iter().filter(|name| flags.given(name)));
+    if let Some(name) = given.iter().find(|name| flags.strings(name).is_empty()) {
+        return Err(Failure::arguments(format!("--{name} is empty")));
+    }
+    match (&given[..], is_harmless) {
+        ([name, ..], true) => {
+            return Err(Failure::arguments(format!("--nothing-leaked contradicts --{name}")));
+        }
+        ([], false) if status.phase == "idle" && prompt::is_interactive() => {
+            ask_for_leaks(status, request)?;
+        }
+        ([], false) if status.phase == "idle" => eprintln!(
+            "Warning: a lost machine or a leaked backup key can get the new keys too; name them \
+             with --lost-machine and --leaked-backup-key, or pass --nothing-leaked"
+        ),
+        _ => {}
+    }
+    for list in [&request.leaked_recipients, &request.new_recipients] {
+        list.chunks(1)
+            .try_for_each(|key| Recipients::parse(key).map(drop))
+            .map_err(Failure::arguments)?;
+    }
+    Ok(())
+}
+
+fn ask_for_leaks(status: &CaStatusResponse, request: &mut CaRotateRequest) -> Result<(), Failure> {
+    let words = |question: &str| -> Result<Vec<String>, Failure> {
+        let ended = || Failure::new(Exit::Error, "no reply, so nothing was changed");
+        let reply = prompt::reply(question)?.ok_or_else(ended)?;
+        Ok(reply.split([',', ' ']).filter(|it| !it.is_empty()).map(str::to_owned).collect())
+    };
+    request.lost_machines = words(
+        "Which machines are lost or stolen? They are removed. Enter their names, or nothing:",
+    )?;
+    if !status.recipients.is_empty() {
+        eprintln!("Scheduled backups are encrypted to {}.", status.recipients.join(", "));
+    }
+    request.leaked_recipients =
+        words("Which backup keys have leaked? Enter their public keys (age1…), or nothing:")?;
+    if request.leaked_recipients.iter().any(|it| status.recipients.contains(it)) {
+        request.new_recipients = words("Enter the public key that replaces them:")?;
+    }
+    Ok(())
+}
+
+/// The last step cannot be undone, and would lock such a client out at its next connection.
+fn confirm_unverified(call: &Call, status: &CaStatusResponse) -> Result<(), Failure> {
+    let unverified = status.dependents.iter().filter(|it| it.kind == "unverified");
+    let users = BTreeSet::from_iter(unverified.map(|it| &it.name));
+    if users.is_empty() {
+        return Ok(());
+    }
+    eprintln!(
+        "Warning: these clients have not connected since `ca reissue`, so they may not trust the \
+         new CA; restart them: {users:?}"
+    );
+    let is_accepted = call.flags.bool(FORCE.name)
+        || !prompt::is_interactive()
+        || prompt::confirm("Drop the old CAs anyway?")?;
+    is_accepted.then_some(()).ok_or_else(|| Failure::new(Exit::Error, "nothing was changed"))
 }
 
 fn print(call: &Call, status: &CaStatusResponse) -> Result<(), Failure> {

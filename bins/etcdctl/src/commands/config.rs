@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::autopilotpb::{ConfigResponse, ConfigSetRequest};
+use proto::autopilotpb::{ConfigConsequence, ConfigResponse, ConfigSetRequest};
 use proto::message;
 
-use super::autopilot::{ask, show, tabulate};
+use super::autopilot::{ask, ask_if_known, show, tabulate};
 use crate::call::Call;
 use crate::commands::exact_name;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
+use crate::flags::{Flag, FlagType};
+use crate::prompt;
 
 type Command = crate::command::Command<Call>;
 
@@ -24,10 +26,18 @@ pub(crate) static COMMANDS: [Command; 3] = [
          backup-encrypt-to. A list is replaced as a whole.",
         set,
     )
-    .examples(&["etcdctl config set auto-compaction-retention=6h"]),
+    .examples(&["etcdctl config set auto-compaction-retention=6h"])
+    .flags(&[YES]),
     Command::new("unset", "<name>...", "Lets each member use its own flag again.", unset)
-        .examples(&["etcdctl config unset quota-backend-bytes"]),
+        .examples(&["etcdctl config unset quota-backend-bytes"])
+        .flags(&[YES]),
 ];
+
+const YES: Flag = Flag::new(
+    "yes",
+    FlagType::Bool,
+    "do not ask; a script needs this to delete backups or to end their encryption",
+);
 
 fn get(call: &Call) -> Result<(), Failure> {
     let response = ask(call, async |client| client.config_get(Default::default()).await)?;
@@ -60,6 +70,7 @@ fn unset(call: &Call) -> Result<(), Failure> {
 
 fn change(call: &Call, request: ConfigSetRequest) -> Result<(), Failure> {
     let names = Vec::from_iter(request.set.keys().chain(&request.unset).cloned());
+    confirm(call, &request)?;
     print(call, &ask(call, async |client| client.config_set(request).await)?, &names)?;
     if names.iter().any(|name| name == "quota-backend-bytes")
         && !ask(call, async |client| client.alarms().await)?.alarms.is_empty()
@@ -67,6 +78,28 @@ fn change(call: &Call, request: ConfigSetRequest) -> Result<(), Failure> {
         eprintln!("An alarm is active. If it is NOSPACE, `etcdctl alarm disarm` resumes writes.");
     }
     Ok(())
+}
+
+/// Says what a change destroys or exposes, and fails unless the operator accepts that.
+fn confirm(call: &Call, request: &ConfigSetRequest) -> Result<(), Failure> {
+    let preview = ask_if_known(call, async |client| client.config_preview(request.clone()).await)?;
+    let consequences = preview.map_or_else(|| vec![unknown(request)], |it| it.consequences);
+    consequences.iter().for_each(|it| eprintln!("Warning: {}", it.text));
+    let is_accepted = if consequences.is_empty() || call.flags.bool(YES.name) {
+        true
+    } else if prompt::is_interactive() {
+        prompt::confirm("Change the settings?")?
+    } else {
+        consequences.iter().all(|it| !it.is_severe)
+    };
+    let why = "not confirmed, so nothing was changed; in a script, pass --yes";
+    is_accepted.then_some(()).ok_or_else(|| Failure::new(Exit::Error, why))
+}
+
+fn unknown(request: &ConfigSetRequest) -> ConfigConsequence {
+    let text = "the endpoint runs an older release, which cannot say what this change destroys";
+    let is_severe = request.set.get("backup-encrypt-to").is_some_and(String::is_empty);
+    message!(ConfigConsequence { text: text.to_owned(), is_severe: is_severe })
 }
 
 fn words(call: &Call) -> Result<Vec<String>, Failure> {

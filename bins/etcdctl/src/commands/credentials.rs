@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use client::{Client, Code, Consistency, Error, Reason};
+use client::{Access, Client, Code, Consistency, Error, Reason};
 use jiff::Timestamp;
 use pki::bundle;
 use proto::autopilotpb::{self as pb, RevokeRequest};
@@ -13,6 +13,7 @@ use serde_json::json;
 use tls::ParsedCertificate;
 
 use super::autopilot::{ask, cluster, show, tabulate, time};
+use super::revocation;
 use crate::call::Call;
 use crate::commands::{exact_name, text};
 use crate::failure::Failure;
@@ -71,7 +72,7 @@ pub(crate) static CERT: [Command; 3] = [
         "revoke",
         "<serial | user>",
         "Revokes one certificate or all of a user's, and closes their connections.",
-        revoke_certificate,
+        revocation::revoke_certificate,
     )
     .examples(&["etcdctl cert revoke shop"]),
 ];
@@ -140,7 +141,11 @@ fn issue(call: &Call) -> Result<(), Failure> {
         eprintln!("Warning: the user has no role yet; see `etcdctl user grant-role`");
     }
     let [authority, key, certificate] = paths.map(|path| path.display().to_string());
-    let (serial, expires) = (listed.serial, time(listed.expires));
+    if issued.ca_expires > 0 {
+        eprintln!("Warning: its CA expires first; replace that with `etcdctl ca start`");
+    }
+    let expires = if issued.ca_expires > 0 { issued.ca_expires } else { listed.expires };
+    let (serial, expires) = (listed.serial, time(expires));
     let note = if is_new { "" } else { ", and needs no renewal yet" };
     let simple = format!(
         "Certificate {serial} is valid until {expires}{note}\nauthority:   {authority}\n\
@@ -283,18 +288,14 @@ pub(super) async fn at_voter<T>(
 
 /// Adds the user and its permissions. Returns all its roles.
 async fn grant(call: &Call, client: &Client, user: &str) -> Result<Vec<String>, Error> {
-    let unless_present = |error: Error| match error.reason() {
-        Reason::UserAlreadyExists | Reason::RoleAlreadyExists => Ok(()),
-        _ => Err(error),
-    };
-    client.user_add(user, None).await.map(drop).or_else(unless_present)?;
+    match client.user_add(user, None).await {
+        Err(error) if error.reason() != Reason::UserAlreadyExists => return Err(error),
+        _ => {}
+    }
     let mut roles = call.flags.strings("role").to_vec();
     roles.extend(call.flags.bool("kubeadm").then(|| "root".to_owned()));
     for prefix in call.flags.strings("prefix") {
-        let (role, keys) = (format!("prefix:{prefix}"), client::Keys::prefix(prefix.clone()));
-        client.role_add(&role).await.map(drop).or_else(unless_present)?;
-        client.role_grant_permission(&role, client::Access::Readwrite, keys).await?;
-        roles.push(role);
+        roles.push(prefix_role(client, user, prefix).await?);
     }
     for role in roles {
         client.user_grant_role(user, &role).await?;
@@ -302,30 +303,56 @@ async fn grant(call: &Call, client: &Client, user: &str) -> Result<Vec<String>, 
     Ok(client.user(user).await?.roles)
 }
 
+/// A role that allows exactly this prefix, and that is this user's own. An existing role is never
+/// changed, because an operator may have edited it, or granted it to others.
+async fn prefix_role(client: &Client, user: &str, prefix: &str) -> Result<String, Error> {
+    let (held, end) = (client.user(user).await?.roles, client::prefix_end(prefix.as_bytes()));
+    let mut role = format!("prefix:{prefix}");
+    for attempt in 1_u64.. {
+        match client.role_add(&role).await {
+            Ok(_) => {
+                let keys = client::Keys::prefix(prefix.to_owned());
+                client.role_grant_permission(&role, Access::Readwrite, keys).await?;
+                break;
+            }
+            Err(error) if error.reason() != Reason::RoleAlreadyExists => return Err(error),
+            // The first name belongs to the first user of the prefix.
+            Err(_) if attempt == 1 && !held.contains(&role) => {}
+            Err(_) => match &client.role(&role).await?.perm[..] {
+                [it] if it.perm_type() == Access::Readwrite
+                    && it.key == prefix
+                    && it.range_end == end =>
+                {
+                    break;
+                }
+                _ => {}
+            },
+        }
+        let number = if attempt == 1 { String::new() } else { format!(":{attempt}") };
+        role = format!("prefix:{prefix}:{user}{number}");
+    }
+    Ok(role)
+}
+
 fn list_certificates(call: &Call) -> Result<(), Failure> {
     call.exactly::<0>("cert list accepts no arguments")?;
-    let (registry, _) = cluster(call)?;
+    let status = ask(call, async |client| client.autopilot_status(Default::default()).await)?;
+    let registry = status.registry.unwrap_or_default();
     let in_use = BTreeSet::from_iter(registry.certificates_in_use().map(|it| &it.serial));
     let row = |it: &pb::Certificate| {
-        let state = match (is_future(it.expires), in_use.contains(&it.serial)) {
+        let expires = status.ca_expiries.get(&it.serial).copied().unwrap_or(it.expires);
+        let state = match (is_future(expires), in_use.contains(&it.serial)) {
             (false, _) if !call.flags.bool("all") => return None,
             _ if it.is_revoked => "revoked",
             (_, false) if call.flags.bool("all") => "replaced",
             (false, _) => "expired",
             (true, _) => "valid",
         };
-        Some([it.serial.clone(), it.user.clone(), time(it.expires), state.to_owned()])
+        Some([it.serial.clone(), it.user.clone(), time(expires), state.to_owned()])
     };
     let rows = Vec::from_iter(registry.certificates.iter().filter_map(row));
     let (table, json) = tabulate(["SERIAL", "USER", "EXPIRES", "STATE"], &rows);
     show(call, &table, &json)
-}
-
-fn revoke_certificate(call: &Call) -> Result<(), Failure> {
-    let [named] = call.exactly("cert revoke expects one argument <serial | user>")?;
-    let request = message!(RevokeRequest { name: exact_name(named)?.to_owned() });
-    let count = ask(call, async |client| client.cert_revoke(request).await)?.count;
-    show(call, &format!("Revoked certificates: {count}"), &json!({ "revoked": count }))
 }
 
 fn life_seconds(call: &Call) -> i64 {

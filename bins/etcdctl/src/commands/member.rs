@@ -4,6 +4,7 @@ use client::{Code, Consistency, Error, Role};
 use go::{Base, parse_uint, quote};
 use urls::Url;
 
+use super::revocation::Before;
 use crate::call::Call;
 use crate::commands::text;
 use crate::failure::{Exit, Failure};
@@ -59,19 +60,12 @@ pub(crate) fn promote(call: &Call) -> Result<(), Failure> {
 
 pub(crate) fn remove(call: &Call) -> Result<(), Failure> {
     let id = member_id(call)?;
-    let client = call.client()?;
-    // This comes first, because the removal may revoke the caller's own certificate.
-    let has_own_ca = call.settings()?.tls.is_some()
-        && call
-            .wait(client.autopilot_status(Default::default()))?
-            .is_ok_and(|status| status.registry.is_some_and(|it| !it.machines.is_empty()));
-    let response = call.answer(client.member_remove(id))?;
+    let before = Before::read(call)?;
+    let response = call.answer(call.client()?.member_remove(id))?;
     call.show(Answer::MemberRemove(&response, id))?;
-    if has_own_ca {
-        eprintln!(
-            "If that machine was ever a voter, it had the CA keys, which grant root access. To end \
-             that access, rotate the CAs with `etcdctl ca start`."
-        );
+    if let Some(before) = before {
+        let by = response.header.unwrap_or_default().member_id;
+        eprintln!("{}", before.removal_report(call, id, by)?);
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `user`: adds, changes, lists and deletes users.
 
+use super::revocation::Before;
 use crate::call::Call;
 use crate::commands::exact_name;
 use crate::failure::{Exit, Failure, write_out};
@@ -34,8 +35,11 @@ pub(crate) fn add(call: &Call) -> Result<(), Failure> {
 
 pub(crate) fn delete(call: &Call) -> Result<(), Failure> {
     let name = name(call, "delete")?;
+    let report = Before::read(call)?.map(|before| before.user_report(call, &name)).transpose()?;
     let response = call.answer(call.client()?.user_delete(&name))?;
-    call.show(Answer::Changed(response.header, format!("User {name} deleted").as_bytes()))
+    call.show(Answer::Changed(response.header, format!("User {name} deleted").as_bytes()))?;
+    report.inspect(|report| eprintln!("{report}"));
+    Ok(())
 }
 
 pub(crate) fn get(call: &Call) -> Result<(), Failure> {

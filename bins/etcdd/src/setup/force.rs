@@ -3,7 +3,6 @@
 //! A member runs with that flag in this process, so the flag never reaches the configuration.
 
 use autopilot::{Pilot, certificates, enrolment, lineage};
-use member::Member;
 
 use super::launch;
 use super::site::{self, Site, say};
@@ -52,9 +51,10 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         }
         return Err(format!("the cluster still works at {url}; omit --{FLAG}"));
     }
-    let mut flags = site.stored()?;
-    flags.insert(FLAG.into(), "true".into());
-    let mut config = site::parse(&flags)?;
+    let (mut others, flags) = (site.given.clone(), [(FLAG.into(), "true".into())].into());
+    others.remove(FLAG);
+    site.warn_of_ignored(&others)?;
+    let mut config = site.loader.config(&flags)?;
     // Until the registry is changed, the other machines would count as removed by an operator.
     let settings = &mut config.cluster.autopilot;
     (settings.is_on, settings.machine_dir, settings.backups) = (false, None, None);
@@ -62,7 +62,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     config.cluster.force_has_more_steps = true;
     launch::stop_unit(site)?;
     site::bind(&credential)?;
-    let member = Member::start(config.clone()).await.map_err(|error| error.to_string())?;
+    let member = launch::start_here(config.clone()).await?;
     let (pilot, own) = (Pilot::new(member.handle(), &config), member.handle().identity().node.0);
     let invited = pilot.change(|registry, _| {
         for machine in registry.machines.iter().filter(|it| !it.is_revoked) {

@@ -103,8 +103,10 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     overrides.retain(|name, value| {
         name == "backup-target" && !value.is_empty() && !site.given.contains_key(name)
     });
-    let config =
-        site::parse(&site.member_flags(&credential, &shared)?)?.with_live_settings(&overrides)?;
+    let config = site
+        .loader
+        .config(&site.member_flags(&credential, &shared)?)?
+        .with_live_settings(&overrides)?;
     let source = restore::examine_backups(site, &config, &target).await?;
     let keyring = choose_authorities(site, source.as_ref()).await?;
     // A machine that was removed can restore, but its former certificates stay revoked.
@@ -169,7 +171,7 @@ fn repeat(site: &Site<'_>) -> Result<(), String> {
         };
         let mut keyring = directory.keyring()?.with_client_ca(ca)?;
         keyring.state.version += 1;
-        let profile = certificates::wanted_profile(directory, &site::parse(&site.stored()?)?);
+        let profile = certificates::wanted_profile(directory, &site.loader.stored_config()?);
         directory.renew(&keyring, &profile.map_err(|error| error.to_string())?)?;
         return say("Replaced the expired CA. Run `etcdctl cert issue --renew` for each client.");
     }
@@ -189,8 +191,7 @@ async fn bootstrap(
     source: Option<&Source>,
 ) -> Result<(), String> {
     launch::make_directories(config)?;
-    let member =
-        Member::start(as_founder(config, source)).await.map_err(|error| error.to_string())?;
+    let member = launch::start_here(as_founder(config, source)).await?;
     let (pilot, credential) = (Pilot::new(member.handle(), config), site.directory.credential()?);
     secure(&member).await?;
     let (shared, settings) = register(site, &pilot, (&credential, config, shared), source).await?;
@@ -203,10 +204,10 @@ async fn bootstrap(
     let flags = site.member_flags(&credential, &shared)?;
     site.directory.set_cache(&ClusterCache { settings, has_unique_serials: true })?;
     // A restore brings further SANs.
-    certificates::renew_if_due(&site.directory, &site::parse(&flags)?)
+    certificates::renew_if_due(&site.directory, &site.loader.config(&flags)?)
         .await
         .map_err(|error| error.to_string())?;
-    site.write_configuration(&flags)?;
+    site.loader.write(&flags)?;
     launch::verify_if_new(site)?;
     report(site, &flags, source, &token)
 }

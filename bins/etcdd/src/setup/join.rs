@@ -3,17 +3,18 @@
 use std::fs;
 use std::path::Path;
 use std::slice;
-use std::time::Duration;
 
 use autopilot::certificates;
 use autopilot::enrolment::{self, ApplyOptions, EnrolmentError};
 use autopilot::lineage::{self, Greeting};
 use cmdline::flags::{Flag, FlagType};
-use pki::{Authority, MachineDir, Token};
-use tokio::time::{Instant, sleep};
+use pki::{Authority, CaPair, Credential, MachineDir, Token};
+use tokio::time::Instant;
 use urls::Url;
 
 use super::launch;
+use super::relocate::{self, Quorum};
+use super::retry::patiently;
 use super::site::{self, MemberFlags, Site, say};
 
 pub(super) static FLAGS: [Flag; 10] = [
@@ -33,9 +34,6 @@ pub(super) static FLAGS: [Flag; 10] = [
     ),
 ];
 
-/// The pause between two attempts. The first member may still be starting.
-const PAUSE: Duration = Duration::from_millis(500);
-
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, deadline) = (&site.directory, Instant::now() + site.flags.duration("timeout"));
     let file = Path::new(site.flags.string("token-file"));
@@ -53,13 +51,22 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let has_missed_rotation = check_cluster(site, &token, deadline).await?;
     if is_set_up {
         // The command may be left over in a container's configuration.
-        if has_missed_rotation || directory.ca_state()?.fingerprint()? == token.authority {
+        let names = |[_, peers]: &CaPair| {
+            Authority::fingerprint(peers).is_ok_and(|it| it == token.authority)
+        };
+        if has_missed_rotation || directory.ca_state()?.trusted().any(names) {
             lineage::check_same(directory, &site.data_dir, &token.peers).await?;
+            let moved = moved_credential(site)?;
             if has_missed_rotation
                 || !site.has_data()
+                || moved.is_some()
                 || site::bind(&site.credential(None)?).is_ok()
             {
                 refresh(site, &token).await?;
+            }
+            // The machine has just learned where its peers are.
+            if let Some(moved) = moved {
+                return relocate::move_to(site, moved, Quorum::Required).await;
             }
         } else {
             eprintln!(
@@ -74,6 +81,19 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     enroll(site, &token, deadline).await
 }
 
+/// The machine at another address. Another name or port would rather mean a second member.
+fn moved_credential(site: &Site<'_>) -> Result<Option<Credential>, String> {
+    let (former, flags) = (site.directory.credential()?, site.flags);
+    if flags.string(site::ADDRESS.name).is_empty()
+        || !["", &former.name].contains(&flags.string(site::NAME.name))
+    {
+        return Ok(None);
+    }
+    let moved = relocate::moved_credential(site, &former)?;
+    let (old, new) = (site::url_of(&former)?, site::url_of(&moved)?);
+    Ok((old.host() != new.host() && old.port() == new.port()).then_some(moved))
+}
+
 async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(), String> {
     let (directory, (peer, greeting)) = (&site.directory, greet(token, deadline).await?);
     let credential = site.credential(Some(&peer))?;
@@ -81,7 +101,7 @@ async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(),
     // Check the flags before --replace removes a member. Only the cluster may know the target.
     let mut own = site.member_flags(&credential, &MemberFlags::new())?;
     own.entry("backup-target".into()).or_insert("/".into());
-    let sans = site::parse(&own)?.cluster.autopilot.sans;
+    let sans = site.loader.config(&own)?.cluster.autopilot.sans;
 
     // The credential is stored before it is sent, so the cluster recognizes a repeated attempt.
     let is_new = !directory.0.exists();
@@ -104,7 +124,7 @@ async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(),
     }
     let facts = facts.map_err(described)?;
     let flags = site.member_flags(&credential, &facts.flags)?;
-    let (config, settings) = (site::parse(&flags)?, directory.cache().settings);
+    let (config, settings) = (site.loader.config(&flags)?, directory.cache().settings);
     for name in site.given.keys().filter(|name| settings.contains_key(*name)) {
         eprintln!("Warning: a value from `etcdctl config set` overrides --{name}");
     }
@@ -116,7 +136,7 @@ async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(),
     patiently(deadline, async || certificates::renew_if_due(directory, &config).await)
         .await
         .map_err(described)?;
-    site.write_configuration(&flags)?;
+    site.loader.write(&flags)?;
     launch::verify_if_new(site)?;
     say(&format!(
         "This machine joins as {} at {}. `etcdctl autopilot status` shows when it votes.",
@@ -179,25 +199,6 @@ async fn refresh(site: &Site<'_>, token: &Token) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-/// Repeats an attempt until the deadline, unless it is refused.
-pub(super) async fn patiently<T>(
-    deadline: Instant,
-    attempt: impl AsyncFn() -> Result<T, EnrolmentError>,
-) -> Result<T, EnrolmentError> {
-    let mut report_at = Some(Instant::now() + 6 * PAUSE);
-    loop {
-        match attempt().await {
-            Err(EnrolmentError::Unavailable(why)) if Instant::now() < deadline => {
-                if report_at.take_if(|time| *time <= Instant::now()).is_some() {
-                    eprintln!("Waiting: {why}");
-                }
-                sleep(PAUSE).await;
-            }
-            outcome => return outcome,
-        }
-    }
 }
 
 fn described(error: EnrolmentError) -> String {

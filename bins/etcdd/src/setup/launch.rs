@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use autopilot::{backups, settings};
-use member::Config;
+use member::{Config, Member};
 use nix::libc::O_NOFOLLOW;
 use nix::unistd::{Gid, Group, User, geteuid};
 
-use super::site::{self, START, Site, UNVERIFIED, say};
-
-/// The packaged unit, and the user as which it runs.
-const SERVICE: &str = "etcdd";
+use super::configuration::UNVERIFIED;
+use super::site::{self, START, Site, say};
+use super::unit::{self, SERVICE, systemctl};
 
 /// Creates the member's directories. A member would create parents that no other user can enter.
 pub(super) fn make_directories(config: &Config) -> Result<(), String> {
@@ -26,12 +25,18 @@ pub(super) fn make_directories(config: &Config) -> Result<(), String> {
         .try_for_each(|it| pki::make_directory(it))?)
 }
 
+/// Starts a member in this process. It writes no audit log, whose file would belong to root.
+pub(super) async fn start_here(mut config: Config) -> Result<Member, String> {
+    config.cluster.audit.outputs.clear();
+    Member::start(config).await.map_err(|error| error.to_string())
+}
+
 /// Checks a configuration that has just been written, or whose check has failed before.
 pub(super) fn verify_if_new(site: &Site<'_>) -> Result<(), String> {
     if !site.directory.file(UNVERIFIED).exists() {
         return Ok(());
     }
-    make_directories(&site::parse(&site.stored()?)?)?;
+    make_directories(&site.loader.stored_config()?)?;
     hand_over(site)?;
     verify(site).map_err(|why| format!("{why}; fix that, and repeat this command"))?;
     Ok(site.directory.set(UNVERIFIED, None)?)
@@ -70,7 +75,7 @@ pub(super) fn start(site: &Site<'_>) -> Result<(), String> {
     site::bind(&site.directory.credential()?)
         .map_err(|why| format!("the member may run already: {why}"))?;
     let mut member = Command::new(env::current_exe().map_err(|error| error.to_string())?);
-    member.envs(pki::read_variables(&site.configuration())?).env_remove("ETCD_CONFIG_FILE");
+    member.envs(site.loader.variables()?).env_remove("ETCD_CONFIG_FILE");
     if let Some(owner) = owner {
         member.uid(owner.uid.as_raw()).gid(owner.gid.as_raw());
     }
@@ -123,13 +128,7 @@ pub(super) fn quoted(word: &str) -> Result<String, String> {
 }
 
 pub(super) fn has_unit(site: &Site<'_>) -> bool {
-    site.is_of_system() && Path::new("/run/systemd/system").exists() && systemctl(&["cat"]).is_ok()
-}
-
-fn systemctl(arguments: &[&str]) -> Result<(), String> {
-    let ran = Command::new("systemctl").args(arguments).arg(SERVICE).output();
-    let ran = ran.map_err(|error| format!("cannot run systemctl: {error}"))?;
-    ran.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&ran.stderr).into())
+    unit::runs(&site.directory)
 }
 
 /// The user as which the member runs, if that is not the present one.
@@ -147,11 +146,7 @@ fn hand_over(site: &Site<'_>) -> Result<Option<User>, String> {
     // Only the member's folder is handed over as a whole, because the disk may have other files.
     let given = chown(&site.data_dir, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
     given.map_err(|error| format!("cannot give the data directory to {SERVICE}: {error}"))?;
-    let wal_dir = site
-        .stored()?
-        .remove("wal-dir")
-        .filter(|it| !it.is_empty())
-        .map(|it| PathBuf::from(it).join("."));
+    let wal_dir = site.loader.setting("wal-dir")?.map(|it| PathBuf::from(it).join("."));
     for path in [site.directory.file("."), site.data_dir.join("member")].into_iter().chain(wal_dir)
     {
         let given = give(&path, &user);

@@ -4,15 +4,15 @@
 
 use std::net::IpAddr;
 
-use autopilot::certificates;
 use autopilot::enrolment::{self, EnrolmentError, MoveStep};
+use autopilot::{certificates, reachability};
 use cmdline::flags::{Flag, FlagType};
 use pki::{Credential, MachineDir};
 use tokio::time::Instant;
 use urls::Url;
 
-use super::join::patiently;
 use super::launch;
+use super::retry::patiently;
 use super::site::{self, MemberFlags, Site, say};
 
 pub(super) static FLAGS: [Flag; 6] = [
@@ -28,23 +28,38 @@ pub(super) static FLAGS: [Flag; 6] = [
     site::TIMEOUT,
 ];
 
+/// Whether the other voters must record a move first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Quorum {
+    Required,
+    Skipped,
+}
+
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
+    let quorum = if site.flags.bool("force") { Quorum::Skipped } else { Quorum::Required };
+    move_to(site, moved_credential(site, &site.directory.credential()?)?, quorum).await
+}
+
+pub(super) async fn move_to(
+    site: &Site<'_>,
+    moved: Credential,
+    quorum: Quorum,
+) -> Result<(), String> {
     let (directory, deadline) = (&site.directory, Instant::now() + site.flags.duration("timeout"));
     let (former, mut peers) = (directory.credential()?, directory.peers()?);
-    let moved = moved_credential(site, &former)?;
     peers.retain(|url| url.as_str() != former.peer_url);
     if is_loopback(&moved.host()?) && peers.iter().any(|url| !is_loopback(url.host())) {
         return Err("the other machines cannot reach a loopback address".to_owned());
     }
-    let flags = moved_flags(site.stored()?, &moved)?;
-    let config = site::parse(&flags)?;
+    let flags = moved_flags(site.loader.stored()?, &moved)?;
+    let config = site.loader.config(&flags)?;
     if let Some(keyring) = directory.keyring().ok().filter(pki::Keyring::is_complete) {
         keyring.check(&moved, &autopilot::profile(&config, &moved)?)?;
     }
-    if site.flags.bool("force") {
+    if quorum == Quorum::Skipped {
         check_forced_move(directory, &peers, &moved)?;
     }
-    let is_alone = peers.is_empty() || site.flags.bool("force");
+    let is_alone = peers.is_empty() || quorum == Quorum::Skipped;
     let request = async |step: MoveStep| {
         if is_alone {
             return Ok(());
@@ -53,7 +68,9 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
             async || enrolment::request_move(directory, &site.data_dir, &peers, &moved, step).await;
         patiently(deadline, attempt).await.map_err(|error| match error {
             EnrolmentError::Unavailable(why) => format!(
-                "cannot move: {why}; if the others have no quorum without this voter, add --force"
+                "cannot move: {why}; if the others have no quorum without this voter, use `etcdd \
+                 move` and add --force; if they have moved, use `etcdd join` with a token \
+                 and --address"
             ),
             error => format!("cannot move: {error}"),
         })
@@ -62,6 +79,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     launch::stop_unit(site)?;
     let moving = async {
         site::check_reachable(&moved).await?;
+        check_with_peers(directory, &peers, (&former, &moved)).await?;
         request(MoveStep::Commit).await
     };
     // A mistyped address must not leave the member stopped.
@@ -74,10 +92,44 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let renewed =
         patiently(deadline, async || certificates::renew_if_due(directory, &config).await);
     renewed.await.map_err(|error| format!("{error}; repeat this command"))?;
-    site.write_configuration(&flags)?;
+    site.loader.write(&flags)?;
     launch::verify_if_new(site)?;
     let (name, url) = (moved.name, &flags["advertise-client-urls"]);
     say(&format!("{name} has moved to {url}. Update the clients and load balancers that list it."))
+}
+
+/// A firewall can block the new address, although it works on the machine itself.
+async fn check_with_peers(
+    directory: &MachineDir,
+    peers: &[Url],
+    (former, moved): (&Credential, &Credential),
+) -> Result<(), String> {
+    let mut listeners = site::bind(moved)?;
+    // This fails if the ports stay, or if the former address is gone.
+    listeners.extend(site::bind(former).into_iter().flatten());
+    let results = reachability::ask_peers(directory, peers, moved, listeners).await;
+    let (url, mut is_reached, mut obstacles) = (site::url_of(moved)?, false, Vec::new());
+    let (host, port) = (url.host(), url.port());
+    for (peer, result) in peers.iter().zip(results.map_err(|error| error.to_string())?) {
+        let obstacle =
+            |port: u16, why: String| format!("{peer} cannot reach {host} at port {port}: {why}");
+        match result.map(|it| (it.peer_port, it.client_port, it.former_client_port)) {
+            Ok((Some(why), ..)) => obstacles.push(obstacle(port, why)),
+            Ok((None, Some(why), None)) => obstacles.push(obstacle(port - 1, why)),
+            Ok((None, client_port, _)) => {
+                is_reached = true;
+                client_port
+                    .into_iter()
+                    .for_each(|why| eprintln!("Warning: {}", obstacle(port - 1, why)));
+            }
+            Err(why) => eprintln!("Warning: {peer} has not tried the new address: {why}"),
+        }
+    }
+    if !is_reached && !obstacles.is_empty() {
+        return Err(format!("nothing was changed: {}; check the firewall", obstacles.join("; ")));
+    }
+    obstacles.iter().for_each(|obstacle| eprintln!("Warning: {obstacle}"));
+    Ok(())
 }
 
 /// The cluster does not check a forced move. Two voters that swap URLs would wait for each other.
@@ -98,7 +150,7 @@ fn check_forced_move(
     }
 }
 
-fn moved_credential(site: &Site<'_>, former: &Credential) -> Result<Credential, String> {
+pub(super) fn moved_credential(site: &Site<'_>, former: &Credential) -> Result<Credential, String> {
     let (flags, url) = (site.flags, site::url_of(former)?);
     let port = if flags.given("port") { flags.int("port") } else { i64::from(url.port()) - 1 };
     let host = match flags.string("address").trim_matches(['[', ']']) {

@@ -1,15 +1,17 @@
 //! Where a machine keeps its files, how others reach it, and the flags of its member.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{self, Path, PathBuf};
 
 use cmdline::flags::{Flag, FlagType, Parsed};
-use member::Config;
 use nix::unistd::geteuid;
-use pki::{Credential, MachineDir, Variables};
+use pki::{Credential, MachineDir};
 use urls::Url;
+
+pub(super) use super::configuration::MemberFlags;
+use super::configuration::{Loader, RESERVED};
+use super::unit;
 
 pub(super) const ADDRESS: Flag = Flag::new(
     "address",
@@ -44,36 +46,6 @@ pub(super) const TLS_SAN: Flag = Flag::new(
 pub(super) const TIMEOUT: Flag =
     Flag::new("timeout", FlagType::Duration, "how long to wait for the cluster").default("30s");
 
-/// The values of a member's flags, by their names.
-pub(super) type MemberFlags = BTreeMap<String, String>;
-
-/// The configuration as it was last written here. An operator can restore a damaged one from it.
-const ORIGINAL: &str = "etcdd.conf.orig";
-
-/// This file exists while a new configuration has not been verified.
-pub(super) const UNVERIFIED: &str = "unverified";
-
-/// Without one of these flags, a member would serve other data, or serve it without TLS.
-const REQUIRED: [&str; 6] = [
-    "cert-file",
-    "data-dir",
-    "listen-client-urls",
-    "listen-peer-urls",
-    "machine-dir",
-    "peer-trusted-ca-file",
-];
-
-/// The flags that would replace the cluster, or the settings that protect it.
-const RESERVED: [&str; 7] = [
-    "autopilot-founders",
-    "autopilot-restore",
-    "backup-identity-file",
-    "config-file",
-    "force-new-cluster",
-    "force-new-cluster-on",
-    "initial-cluster",
-];
-
 /// This machine, as the arguments of a command describe it.
 pub(super) struct Site<'a> {
     pub(super) flags: &'a Parsed,
@@ -83,6 +55,7 @@ pub(super) struct Site<'a> {
     pub(super) given: MemberFlags,
     pub(super) directory: MachineDir,
     pub(super) data_dir: PathBuf,
+    pub(super) loader: Loader,
 }
 
 impl<'a> Site<'a> {
@@ -126,8 +99,9 @@ impl<'a> Site<'a> {
         };
         let directory = MachineDir(absolute(directory)?);
         let data_dir = directory.file("data");
-        let mut this = Self { flags, arguments, given, directory, data_dir };
-        if let Some(path) = this.stored()?.remove("data-dir") {
+        let loader = Loader::new(&directory)?;
+        let mut this = Self { flags, arguments, given, directory, data_dir, loader };
+        if let Some(path) = this.loader.stored()?.remove("data-dir") {
             this.data_dir = path.into();
         } else if this.is_of_system() {
             this.data_dir = "/var/lib/etcdd".into();
@@ -137,36 +111,11 @@ impl<'a> Site<'a> {
 
     /// Whether the packaged unit reads this directory.
     pub(super) fn is_of_system(&self) -> bool {
-        self.directory.0.as_os_str() == MachineDir::OF_SYSTEM
+        unit::reads(&self.directory)
     }
 
     pub(super) fn configuration(&self) -> PathBuf {
-        self.directory.file(MachineDir::CONFIGURATION)
-    }
-
-    /// The flags in the configuration, if there is one.
-    pub(super) fn stored(&self) -> Result<MemberFlags, String> {
-        let path = self.configuration();
-        if !path.exists() {
-            return Ok(MemberFlags::new());
-        }
-        let flag = |name: &str| Some(name.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-"));
-        let variables = pki::read_variables(&path)?.into_iter();
-        let flags =
-            MemberFlags::from_iter(variables.filter_map(|(name, it)| Some((flag(&name)?, it))));
-        let Some(missing) = REQUIRED.iter().find(|it| flags.get(**it).is_none_or(String::is_empty))
-        else {
-            return Ok(flags);
-        };
-        let model = match self.directory.file(ORIGINAL) {
-            original if original.exists() => original.display().to_string(),
-            _ => "a backup, or adapt that of another machine".to_owned(),
-        };
-        Err(format!(
-            "{} is incomplete: it lacks {}; restore it from {model}",
-            path.display(),
-            variable(missing)
-        ))
+        self.loader.path()
     }
 
     /// The given flags that other machines get, too.
@@ -194,8 +143,12 @@ impl<'a> Site<'a> {
 
     pub(super) fn check_no_data(&self) -> Result<(), String> {
         let folders = ["member", "member.replaced"].map(|name| self.data_dir.join(name));
-        let stored = self.stored()?;
-        let log = self.given.get("wal-dir").or(stored.get("wal-dir")).map(PathBuf::from);
+        let log = self
+            .given
+            .get("wal-dir")
+            .cloned()
+            .or(self.loader.setting("wal-dir")?)
+            .map(PathBuf::from);
         let found = folders.into_iter().find(|folder| folder.exists());
         let Some(found) = found.or(log.filter(|log| has_files(log))) else { return Ok(()) };
         let how = if self.is_of_system() { " (`systemctl stop etcdd`)" } else { "" };
@@ -206,17 +159,26 @@ impl<'a> Site<'a> {
     /// Tells the operator that a repeated command changes nothing.
     pub(super) fn report_set_up(&self) -> Result<(), String> {
         let (credential, path) = (self.credential(None)?, self.configuration());
-        let stored = self.stored()?;
-        for (name, _) in
-            self.given_over(&stored).iter().filter(|(name, it)| stored.get(*name) != Some(it))
-        {
-            eprintln!("Warning: --{name} is ignored; set it in {}", path.display());
-        }
+        self.warn_of_ignored(&self.given)?;
         say(&format!(
             "This machine is already set up as {}, and nothing was changed. Its flags are in {}.",
             credential.name,
             path.display()
         ))
+    }
+
+    /// A machine that is set up runs with its configuration, and not with a command's flags.
+    pub(super) fn warn_of_ignored(&self, flags: &MemberFlags) -> Result<(), String> {
+        for (name, value) in self.given_over(&self.loader.stored()?) {
+            if flags.contains_key(&name) && self.loader.setting(&name)?.unwrap_or_default() != value
+            {
+                eprintln!(
+                    "Warning: --{name} is ignored; set it in {}",
+                    self.configuration().display()
+                );
+            }
+        }
+        Ok(())
     }
 
     /// The stored credential, or a new one with the address that leads to this peer.
@@ -231,7 +193,10 @@ impl<'a> Site<'a> {
                 || !["", &stored.name].contains(&self.flags.string(NAME.name));
             let (path, name) = (self.directory.0.display(), &stored.name);
             let advice = match self.configuration().exists() || self.has_data() {
-                true => "another member needs another --dir, and `etcdd move` changes the address",
+                true => {
+                    "another member needs another --dir; `etcdd move` changes the address, or \
+                     `etcdd join` with a token and the same name and port"
+                }
                 false => "its setup is unfinished, so move it away; `join` then needs --replace",
             };
             let why = format!("{path} belongs to {name} at {url}; {advice}");
@@ -281,41 +246,10 @@ impl<'a> Site<'a> {
         // Release 0.1.3 has also stored flags that are specific to its first machine.
         flags
             .extend(shared.clone().into_iter().filter(|(name, it)| config::is_inherited(name, it)));
-        flags.extend(self.stored()?);
+        flags.extend(self.loader.stored()?);
         flags.extend(self.given_over(&flags));
         config::check_retention(&self.given)?;
         Ok(flags)
-    }
-
-    /// Writes the variables of `etcdctl` and of the member.
-    pub(super) fn write_configuration(&self, flags: &MemberFlags) -> Result<(), String> {
-        let [ca, root] = [MachineDir::AUTHORITY, MachineDir::ROOT]
-            .map(|it| self.directory.file(it).display().to_string());
-        let of_etcdctl = [
-            ("ENDPOINTS", &flags["advertise-client-urls"]),
-            ("CACERT", &ca),
-            ("CERT", &root),
-            ("KEY", &root),
-        ];
-        let of_etcdctl =
-            of_etcdctl.map(|(name, value)| (format!("export ETCDCTL_{name}"), value.clone()));
-        let comment =
-            "etcdd's etcdctl reads this file. For etcd's, load it into the shell with `.`.";
-        pki::write_variables(
-            &self.directory.file(MachineDir::ETCDCTL),
-            comment,
-            &of_etcdctl.into(),
-        )?;
-        self.directory.set(UNVERIFIED, Some(""))?;
-        // The file can have other variables, such as the credentials for a bucket.
-        let path = self.configuration();
-        let mut variables =
-            if path.exists() { pki::read_variables(&path)? } else { Variables::new() };
-        variables.extend(flags.iter().map(|(name, it)| (variable(name), it.clone())));
-        let comment = "The flags of this machine's member. Restart it after a change. Values from \
-                       `etcdctl config set` override them.";
-        pki::write_variables(&self.directory.file(ORIGINAL), comment, &variables)?;
-        Ok(pki::write_variables(&path, comment, &variables)?)
     }
 }
 
@@ -343,19 +277,6 @@ pub(super) fn peer_url(host: &str, port: i64) -> Result<String, String> {
 
 fn defaults() -> MemberFlags {
     config::INIT_DEFAULTS.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
-}
-
-fn variable(flag: &str) -> String {
-    format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
-}
-
-/// The configuration that these flags describe.
-pub(super) fn parse(flags: &MemberFlags) -> Result<Config, String> {
-    let words = flags.iter().map(|(name, value)| format!("--{name}={value}"));
-    let config = Config::from_flags(Vec::from_iter(words).iter().map(String::as_str))
-        .map_err(|it| it.to_string())?;
-    member::Assembly::usual().check(&config).map_err(|error| error.to_string())?;
-    Ok(config)
 }
 
 /// Listens on the member's ports. Fails if one is taken.

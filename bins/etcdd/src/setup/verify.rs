@@ -6,7 +6,6 @@ use std::path::Path;
 
 use client::{Client, Consistency};
 use cmdline::flags::Parsed;
-use member::Config;
 use nix::unistd::{User, initgroups, setgid, setuid};
 use pki::MachineDir;
 use tls::{Acceptor, Connector};
@@ -38,7 +37,8 @@ fn switch_to(user: &User) -> Result<(), String> {
 }
 
 async fn check(site: &Site<'_>) -> Result<&'static str, String> {
-    let (directory, config) = (&site.directory, config_of(site)?);
+    let (directory, config) = (&site.directory, site.loader.stored_config()?);
+    directory.check_readable()?;
     for path in [&directory.0, &config.data_dir].into_iter().chain(&config.wal_dir) {
         check_writable(path)?;
     }
@@ -76,17 +76,6 @@ async fn check(site: &Site<'_>) -> Result<&'static str, String> {
         done.map_err(|why| format!("a TLS connection to the {side} port fails: {why}"))?;
     }
     Ok("The directories and certificates work. The member is not running.")
-}
-
-/// The configuration as the member reads it, which ignores unknown variables.
-fn config_of(site: &Site<'_>) -> Result<Config, String> {
-    let variables = pki::read_variables(&site.configuration())?;
-    match config::parse([], variables).map_err(|error| error.to_string())? {
-        config::Invocation::Run(settings) => {
-            Config::from_settings(&settings).map_err(|error| error.to_string())
-        }
-        _ => unreachable!("only arguments ask for the help or the version"),
-    }
 }
 
 fn check_writable(directory: &Path) -> Result<(), String> {

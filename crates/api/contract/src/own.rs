@@ -67,6 +67,12 @@ traits! {
         ConfigGet config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
         /// Changes shared settings.
         ConfigSet config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
+        /// Lists what a change of shared settings would destroy or expose.
+        ConfigPreviewGet config_preview(autopilotpb::ConfigSetRequest)
+            -> autopilotpb::ConfigPreviewResponse;
+        /// Revokes certificates, and reports which ones.
+        RevocationRevoke revoke_with_report(autopilotpb::RevokeRequest)
+            -> autopilotpb::RevocationReport;
     }
 
     /// `etcdd.history.v1.History`: the times and hashes of revisions.

@@ -71,7 +71,7 @@ pub(crate) async fn commit(
         Ok(catalog) => {
             // A key that may only add objects can save backups too.
             let leftover = remove_attempts(store, &catalog, &backup).await.err();
-            Ok(Saved { backup, doubt: hold.map(|hold| hold.doubt), leftover })
+            Ok(Saved { backup, doubt: hold.map(|it| it.doubt), leftover, leaked_recipient: None })
         }
         Err(error) => Err(match withdraw(store, &backup).await {
             Ok(()) => error,

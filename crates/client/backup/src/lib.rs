@@ -68,7 +68,7 @@ pub use overview::{Overview, encryption_flags, overview, problem};
 pub use pending::PendingFile;
 #[doc(hidden)]
 pub use pending::remove_drafts;
-pub use prune::{Pruned, Retention, prune, release};
+pub use prune::{Pruned, Retention, older_than, prune, release};
 pub use restore::{HashCheck, RestoreOptions, Restored, restore};
 pub use save::{CommitIdentity, SaveOptions, Saved, ScheduledSave, save};
 pub use scrub::scrub;

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use jiff::Timestamp;
 use recovery::retention::{BackupClock, ChainAge, expired_backups};
 
 use crate::catalog::Catalog;
 use crate::error::Error;
+use crate::manifest::Manifest;
 use crate::names::{hold_name, manifest_name};
 use crate::store::Store;
 
@@ -67,6 +69,16 @@ pub async fn prune(store: &Store, retention: Retention) -> Result<Pruned, Error>
         store.delete(name).await?;
     }
     Ok(pruned)
+}
+
+/// The readable backups that are older than a period, and that no hold keeps. Retention deletes
+/// them once a later chain covers the period.
+pub async fn older_than(store: &Store, period: Duration) -> Result<Vec<Manifest>, Error> {
+    let (catalog, now) = (Catalog::read(store).await?, Timestamp::now());
+    let numbers = catalog.numbers.range(catalog.holds.last().copied().unwrap_or_default()..);
+    let all: Vec<Result<Manifest, Error>> = catalog.each(numbers.copied()).collect().await;
+    let age = |it: &Manifest| Duration::try_from(now.duration_since(it.time)).unwrap_or_default();
+    Ok(all.into_iter().flatten().filter(|backup| age(backup) > period).collect())
 }
 
 /// Removes all holds, so that retention treats all backups as one history. Returns the number of

@@ -67,6 +67,8 @@ pub struct Saved {
     pub doubt: Option<&'static str>,
     /// Why holds, or files that no backup needs, were not removed.
     pub leftover: Option<Error>,
+    /// A recipient whose private key has leaked. The backup lacks the CAs then.
+    pub leaked_recipient: Option<String>,
 }
 
 /// What a new backup is to the earlier ones.
@@ -103,6 +105,7 @@ pub async fn save(
         names_history: store.encrypts() || options.scheduled.is_some(),
         wants_authorities: store.encrypts(),
         compares_clocks: true,
+        checks_recipients: true,
     });
     let source = &Source::choose(cluster, wanted).await?;
     let previous = match options.scheduled {
@@ -152,7 +155,9 @@ pub async fn save(
         unreleased =
             Some(Error::new(format!("the backup is saved, but the holds remain: {error}")));
     }
-    Ok(Saved { leftover: unreleased.or(saved.leftover).or(abandoned), ..saved })
+    let (leftover, leaked_recipient) =
+        (unreleased.or(saved.leftover).or(abandoned), leaked_recipient(store, source));
+    Ok(Saved { leftover, leaked_recipient, ..saved })
 }
 
 impl BackupPlan {
@@ -347,11 +352,20 @@ async fn seal(
     store.recipients.drain(draft.path(), staged).await?;
     if store.encrypts() {
         (backup.bytes, backup.sha256) = database::whole_digest(staged.path()).await?;
-        let authorities = store.recipients.seal(&source.facts.authorities)?;
+        let is_safe = leaked_recipient(store, source).is_none();
+        let authorities =
+            store.recipients.seal(if is_safe { &source.facts.authorities } else { "" })?;
         let recipients = store.recipients.names.clone();
         (backup.sample, backup.encryption) = (None, Some(Encryption { recipients, authorities }));
     }
     Ok(())
+}
+
+fn leaked_recipient(store: &Store, source: &Source) -> Option<String> {
+    let is_leaked = |name: &&String| {
+        source.facts.leaked_recipients.iter().any(|leaked| leaked.eq_ignore_ascii_case(name))
+    };
+    store.recipients.names.iter().find(is_leaked).cloned()
 }
 
 /// The manifest of a data file, as the beginning of a chain.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::{Client, Code, Compare, Download, Get, Keys, Reason, Relation, Txn, Watch};
+use client::{
+    Client, Code, Compare, Consistency, Download, Get, Keys, Reason, Relation, Txn, Watch,
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use prost::Message;
@@ -78,6 +80,17 @@ impl Source {
             match Self::connect(cluster.at(endpoint)?, wanted).await {
                 Ok(source) => return Ok(source),
                 Err(error) => failures.push(format!("endpoint {endpoint:?}: {error}")),
+            }
+        }
+        // A read replica lacks the CAs, which an encrypted backup needs.
+        let voters = match wanted.wants_authorities {
+            true => voters_behind_replica(cluster).await,
+            false => Vec::new(),
+        };
+        for url in voters.into_iter().filter(|url| !cluster.endpoints().contains(url)) {
+            match Self::connect(cluster.separate(vec![url.clone()])?, wanted).await {
+                Ok(source) => return Ok(source),
+                Err(error) => failures.push(format!("voter {url:?}: {error}")),
             }
         }
         Err(Error::new(failures.join("; ")))
@@ -384,6 +397,15 @@ async fn read_facts(
     let malformed = |error| Error::new(format!("the member's backup ledger is malformed: {error}"));
     let ledger = BackupLedger::decode(&facts.ledger[..]).map_err(malformed)?;
     Ok((facts, ledger))
+}
+
+/// The client URLs of the voters, if a learner responds. The caller reports why an endpoint fails.
+async fn voters_behind_replica(cluster: &Client) -> Vec<String> {
+    let list = cluster.members(Consistency::Serializable).await.unwrap_or_default();
+    let own = list.header.unwrap_or_default().member_id;
+    let is_replica = list.members.iter().any(|it| it.id == own && it.is_learner);
+    let voters = list.members.into_iter().filter(|it| is_replica && !it.is_learner);
+    voters.flat_map(|voter| voter.client_urls).collect()
 }
 
 /// A member rejects a comparison of the empty key, but a proxy adds its namespace to the key first.

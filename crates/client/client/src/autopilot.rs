@@ -49,4 +49,8 @@ calls! {
     config_get(pb::ConfigGetRequest) -> pb::ConfigResponse;
     /// Changes shared settings.
     config_set(pb::ConfigSetRequest) -> pb::ConfigResponse;
+    /// Lists what a change of shared settings would destroy or expose.
+    config_preview(pb::ConfigSetRequest) -> pb::ConfigPreviewResponse;
+    /// Revokes a certificate, or all certificates of a user, and reports which ones.
+    revoke_with_report(pb::RevokeRequest) -> pb::RevocationReport;
 }

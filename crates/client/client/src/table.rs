@@ -174,6 +174,10 @@ calls! {
         unary CaRotate ca_rotate(autopilotpb::CaRotateRequest) -> autopilotpb::CaStatusResponse;
         unary ConfigGet config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
         unary ConfigSet config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
+        unary ConfigPreviewGet config_preview(autopilotpb::ConfigSetRequest)
+            -> autopilotpb::ConfigPreviewResponse;
+        unary RevocationRevoke revoke_with_report(autopilotpb::RevokeRequest)
+            -> autopilotpb::RevocationReport;
     }
     history: History {
         unary HistoryTimes revision_times(historypb::TimesRequest) -> historypb::TimesResponse;

@@ -23,7 +23,8 @@
 //!  10   the registry of the autopilot (`records/registry.rs`)
 //!  11   timelines (`records/timeline.rs`)
 //!  12   shared settings and CA rotation in the registry; deleting a user revokes its certificates
-//!  13   the identities of backups, and the corruptions that end a chain (`records/backups.rs`)
+//!  13   the identities of backups, and the corruptions that end a chain (`records/backups.rs`);
+//!       a machine that has missed a CA rotation needs a token
 //! ```
 //!
 //! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
@@ -80,13 +81,17 @@ impl Level {
     #[doc(hidden)]
     pub const BACKUPS: Self = Self(13);
 
+    /// The level from which a machine that has missed a CA rotation needs a token.
+    #[doc(hidden)]
+    pub const KEY_PROOFS: Self = Self(13);
+
     /// The level of a state that is restored or converted from etcd. It is the lowest that has
     /// users.
     pub(crate) const LOADED: Self = Self(2);
 
     /// What the levels above this one add, in words for an operator.
     pub fn later_features(self) -> impl Iterator<Item = &'static str> {
-        const FEATURES: [(u16, &str); 12] = [
+        const FEATURES: [(u16, &str); 13] = [
             (2, "users and roles"),
             (3, "downgrades"),
             (4, "keys above 32,493 bytes"),
@@ -99,6 +104,7 @@ impl Level {
             (11, "timelines, which detect split brain"),
             (12, "`etcdctl config` and CA rotation"),
             (13, "the detection of a second writer in the backup target"),
+            (13, "the lockout of machines that have missed a CA rotation"),
         ];
         FEATURES.into_iter().filter(move |(level, _)| *level > self.0).map(|(_, feature)| feature)
     }

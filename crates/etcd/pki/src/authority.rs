@@ -27,8 +27,12 @@ pub const LIFE_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);
 /// A certificate is valid from this long before it is signed, because clocks differ.
 pub const BACKDATED: Duration = Duration::from_secs(3_600);
 
+/// How the serial numbers of user certificates end. This tells them from certificates that another
+/// tool has signed with the same CA, and has not [backdated](BACKDATED).
+pub const USER_SERIAL_SUFFIX: &str = "e7cdd015";
+
 /// The length of an uncompressed point on the curve P-256.
-const POINT_BYTES: usize = 65;
+pub(crate) const POINT_BYTES: usize = 65;
 
 /// A certificate that can sign others, and its key.
 #[derive(Clone, Deserialize, Serialize)]
@@ -39,7 +43,7 @@ pub struct Authority {
 }
 
 /// A private key on the curve P-256.
-pub struct Key(KeyPair);
+pub struct Key(pub(crate) KeyPair);
 
 /// For what a certificate can be used.
 #[derive(Clone, Copy)]
@@ -167,7 +171,9 @@ impl Authority {
             Purpose::Server => vec![ServerAuth],
             Purpose::Peer => vec![ServerAuth, ClientAuth],
         };
-        if matches!(subject.purpose, Purpose::Anonymous) {
+        // Without a DNS name among the SANs, OpenSSL checks a dotted CN against name constraints.
+        let is_dotted = matches!(subject.purpose, Purpose::Server) && subject.name.contains('.');
+        if is_dotted || matches!(subject.purpose, Purpose::Anonymous) {
             params.distinguished_name.remove(DnType::CommonName);
             params.distinguished_name.push(DnType::OrganizationName, subject.name);
         }
@@ -203,6 +209,19 @@ impl PublicKeyData for Point<'_> {
     fn algorithm(&self) -> &'static SignatureAlgorithm {
         &PKCS_ECDSA_P256_SHA256
     }
+}
+
+/// A random serial number for a user's certificate.
+#[must_use]
+pub fn new_user_serial() -> String {
+    format!("4{:.23}{USER_SERIAL_SUFFIX}", new_secret())
+}
+
+/// The earliest time at which a user's certificate can have been signed.
+#[must_use]
+pub fn issued_at(certificate: &ParsedCertificate) -> SystemTime {
+    let is_own = certificate.serial().ends_with(USER_SERIAL_SUFFIX);
+    certificate.validity()[0] + if is_own { BACKDATED } else { Duration::ZERO }
 }
 
 /// The life with which a certificate was signed.

@@ -45,6 +45,9 @@ pub struct CaState {
     /// The [serial prefixes](serial_prefix) of the machines that were removed before the last step.
     /// This outlives a restore of an older registry.
     pub removed_machines: BTreeSet<String>,
+    /// The backup recipients whose private keys have leaked. No CA key is encrypted to them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leaked_recipients: BTreeSet<String>,
 }
 
 /// The steps of a CA rotation.
@@ -71,6 +74,12 @@ impl CaState {
     #[must_use]
     pub fn reissuing(&self) -> Self {
         self.advanced(RotationPhase::Reissuing)
+    }
+
+    /// The state in which machines return to the old CAs. Both stay trusted.
+    #[must_use]
+    pub fn reverted(&self) -> Self {
+        self.advanced(RotationPhase::Trusting)
     }
 
     /// The state without the old CAs, or without the new ones if machines do not use them yet.
@@ -102,6 +111,13 @@ impl CaState {
     /// The CAs that members accept.
     pub fn trusted(&self) -> impl Iterator<Item = &CaPair> {
         [&self.current].into_iter().chain(&self.next)
+    }
+
+    /// Whether a rotation has retired a peer CA. Besides its credential, a machine then needs a
+    /// [`KeyProof`](crate::KeyProof) or a token.
+    #[must_use]
+    pub fn has_rotated(&self) -> bool {
+        self.retired.iter().any(|[_, peers]| !peers.is_empty())
     }
 
     /// What a client needs to verify the members. OpenSSL needs the root of each chain.

@@ -32,6 +32,14 @@ pub fn read(path: &Path) -> Result<String, Error> {
     go::read_input_to_string(path).map_err(Error::file("read", path))
 }
 
+/// The text of a file that may be missing or damaged.
+pub(crate) fn read_if_present(path: &Path) -> Result<String, Error> {
+    match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        bytes => Ok(String::from_utf8_lossy(&bytes.map_err(Error::file("read", path))?).into()),
+    }
+}
+
 /// The password in a file, without what editors add at its ends.
 pub fn read_password(path: &Path) -> Result<String, Error> {
     match read(path)?.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
@@ -94,7 +102,13 @@ pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Res
 
 /// Reads lines `NAME=value`, with or without quotes and `export`.
 pub fn read_variables(path: &Path) -> Result<Variables, Error> {
-    let (text, mut variables) = (read(path)?, Variables::new());
+    let (variables, malformed) = read_valid_variables(path)?;
+    malformed.into_iter().next().map_or(Ok(variables), Err)
+}
+
+/// Like [`read_variables`], but returns an error for each malformed line besides the others.
+pub fn read_valid_variables(path: &Path) -> Result<(Variables, Vec<Error>), Error> {
+    let (text, mut variables, mut malformed) = (read(path)?, Variables::new(), Vec::new());
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
@@ -102,10 +116,11 @@ pub fn read_variables(path: &Path) -> Result<Variables, Error> {
         let pair = line.trim_start_matches("export ").split_once('=');
         let pair =
             pair.and_then(|(name, value)| Some((name.trim().into(), unquote(value.trim())?)));
-        let malformed = || Error(format!("{}:{number}: expected NAME=\"value\"", path.display()));
-        variables.extend([pair.ok_or_else(malformed)?]);
+        let why = || Error(format!("{}:{number}: expected NAME=\"value\"", path.display()));
+        malformed.extend(pair.is_none().then(why));
+        variables.extend(pair);
     }
-    Ok(variables)
+    Ok((variables, malformed))
 }
 
 fn unquote(value: &str) -> Option<String> {

@@ -146,6 +146,14 @@ impl Keyring {
         replaced.state.check_not_retired().map(|()| replaced)
     }
 
+    /// The same without the keys of a rotation that has not been recorded yet.
+    #[must_use]
+    pub fn without_pending_keys(self) -> Self {
+        let signers = Vec::from_iter(self.state.trusted().flat_map(|pair| self.signers(pair)));
+        let clients = signers.iter().map(|it| &*it.clients.key).collect();
+        Self { keys: [clients, signers.iter().map(|it| &*it.peers.key).collect()], ..self }
+    }
+
     /// Whether there is a key for each trusted CA.
     #[must_use]
     pub fn is_complete(&self) -> bool {

@@ -27,17 +27,23 @@ mod error;
 mod files;
 mod keyring;
 mod machine;
+mod proof;
 mod token;
 
-pub use authority::{Authority, BACKDATED, Key, LIFE_MAX, Purpose, Subject, life_of};
+pub use authority::{
+    Authority, BACKDATED, Key, LIFE_MAX, Purpose, Subject, USER_SERIAL_SUFFIX, issued_at, life_of,
+    new_user_serial,
+};
 pub use ca_state::{CaPair, CaState, RotationPhase};
 pub use error::Error;
 pub use files::{
-    Variables, make_directory, read, read_password, read_variables, replace, write, write_variables,
+    Variables, make_directory, read, read_password, read_valid_variables, read_variables, replace,
+    write, write_variables,
 };
 pub use keyring::{
     Authorities, CertificateProfile, Credential, Issued, Keyring, MachineKeys, PublicKeys,
     is_external_ca,
 };
 pub use machine::{ClusterCache, MachineDir};
+pub use proof::KeyProof;
 pub use token::{Token, hash, new_secret, serial_of, serial_prefix};

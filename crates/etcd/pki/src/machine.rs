@@ -14,10 +14,13 @@ use urls::Url;
 
 use crate::authority::{Key, life_of};
 use crate::bundle;
-use crate::ca_state::{CaPair, CaState};
+use crate::ca_state::CaPair;
 use crate::error::Error;
-use crate::files::{Variables, read, remove, write};
+use crate::files::{Variables, read, read_if_present, remove, write, write_variables};
 use crate::keyring::{CertificateProfile, Credential, Issued, Keyring, LOOPBACK, MachineKeys};
+use crate::proof::KeyProof;
+
+mod authorities;
 
 const CA_STATE: &str = "ca.json";
 const CACHE: &str = "cluster.json";
@@ -26,9 +29,6 @@ const CREDENTIAL: &str = "credential.json";
 const PEERS: &str = "peers";
 const KEYS: [&str; 2] = ["ca.key", "peer-ca.key"];
 const AUTHORITIES: [&str; 2] = [MachineDir::AUTHORITY, MachineDir::PEER_AUTHORITY];
-
-/// Each of these files has a certificate with its key, so that both are replaced at once.
-const CERTIFICATES: [&str; 3] = [MachineDir::SERVER, MachineDir::PEER, MachineDir::ROOT];
 
 /// The directory of a machine.
 #[derive(Clone, Debug)]
@@ -55,6 +55,8 @@ impl MachineDir {
     pub const PEER: &str = "peer.pem";
     /// The certificate and the key of the user `root`.
     pub const ROOT: &str = "root.pem";
+    /// Each of these files has a certificate with its key, so that both are replaced at once.
+    pub const CERTIFICATES: [&str; 3] = [Self::SERVER, Self::PEER, Self::ROOT];
     /// The variables of the member.
     pub const CONFIGURATION: &str = "etcdd.conf";
     /// The variables of `etcdctl`.
@@ -110,59 +112,37 @@ impl MachineDir {
         self.set_json(CACHE, Some(cache))
     }
 
-    /// Whether the machine has the keys of the authorities.
+    /// Fails if a file exists that cannot be read, and that the member cannot write again.
+    pub fn check_readable(&self) -> Result<(), Error> {
+        let names = [CA_STATE, CREDENTIAL].into_iter().chain(KEYS).chain(AUTHORITIES);
+        let why = Vec::from_iter(names.filter_map(|name| Some(self.text(name).err()?.0)));
+        why.is_empty().then_some(()).ok_or_else(|| {
+            Error(format!("{}; the member's user must own the files there", why.join("; ")))
+        })
+    }
+
+    /// Writes the variables with which `etcdctl` reaches these endpoints as `root`.
+    pub fn write_etcdctl_variables(&self, endpoints: &str) -> Result<(), Error> {
+        let [ca, root] =
+            [Self::AUTHORITY, Self::ROOT].map(|it| self.file(it).display().to_string());
+        let values = [("ENDPOINTS", endpoints), ("CACERT", &ca), ("CERT", &root), ("KEY", &root)];
+        let variables = values.map(|(name, it)| (format!("export ETCDCTL_{name}"), it.to_owned()));
+        let comment =
+            "etcdd's etcdctl reads this file. For etcd's, load it into the shell with `.`.";
+        write_variables(&self.file(Self::ETCDCTL), comment, &variables.into())
+    }
+
+    /// A proof for each intact certificate with which the machine logs in.
     #[must_use]
-    pub fn can_sign(&self) -> bool {
-        KEYS.iter().all(|name| self.file(name).exists())
-    }
-
-    /// Deletes the keys of the authorities.
-    pub fn delete_keys(&self) -> Result<(), Error> {
-        KEYS.iter().try_for_each(|name| self.set(name, None))
-    }
-
-    /// The CAs with their keys, if the machine [can sign](Self::can_sign).
-    pub fn keyring(&self) -> Result<Keyring, Error> {
-        let [clients, peers] = KEYS.map(|name| read(&self.file(name)));
-        Ok(Keyring { state: self.ca_state()?, keys: [clients?, peers?] })
-    }
-
-    /// The cluster's CAs, without those that an operator has appended to the files.
-    pub fn ca_state(&self) -> Result<CaState, Error> {
-        if self.file(CA_STATE).exists() {
-            return self.read_json(CA_STATE);
-        }
-        let own = |at: usize| {
-            let path = self.file(AUTHORITIES[at]);
-            let (all, leaf) = (bundle::parse(&read(&path)?), self.certificate(CERTIFICATES[at]));
-            let found = (all.iter().find(|ca| Key::of(ca, &self.text(KEYS[at])).is_some()))
-                .or_else(|| all.iter().find(|ca| leaf.iter().any(|it| it.is_signed_by(ca))))
-                .or(all.first());
-            let missing = || Error(format!("{} has no certificate", path.display()));
-            found.map(|ca| bundle::encode([ca])).ok_or_else(missing)
-        };
-        Ok(CaState { current: [own(0)?, own(1)?], ..CaState::default() })
-    }
-
-    /// Adopts a [later](CaState::succeeds) state of the CAs. Returns whether this is one.
-    pub fn advance(&self, state: &CaState) -> Result<bool, Error> {
-        let _lock = self.lock()?;
-        let is_later = state.succeeds(&self.ca_state()?);
-        if is_later {
-            self.write_state(state)?;
-        }
-        Ok(is_later)
-    }
-
-    /// Stores the keys of CAs that the cluster is about to trust.
-    pub fn add_keys(&self, keyring: &Keyring) -> Result<(), Error> {
-        let _lock = self.lock()?;
-        self.merge_keys(&keyring.keys)
+    pub fn proofs(&self, credential: &Credential) -> Vec<KeyProof> {
+        let texts = [Self::PEER, Self::ROOT].map(|name| self.replaceable_text(name));
+        texts.iter().filter_map(|text| KeyProof::new(text, credential)).collect()
     }
 
     /// Stores new certificates, and stores or removes the keys of the CAs.
     pub fn install(&self, keys: &MachineKeys, issued: &Issued) -> Result<(), Error> {
         let (_lock, state) = (self.lock()?, issued.state());
+        self.check_readable()?;
         if self.ca_state().is_ok_and(|own| own.succeeds(&state)) {
             return Err(Error(
                 "the certificates are from before a step of a CA rotation".to_owned(),
@@ -171,7 +151,7 @@ impl MachineDir {
         // The keys come after their certificates, so a machine that can sign has both.
         self.write_state(&state)?;
         issued.keys.as_ref().map_or_else(|| self.delete_keys(), |keys| self.merge_keys(keys))?;
-        for (at, name) in CERTIFICATES.into_iter().enumerate() {
+        for (at, name) in Self::CERTIFICATES.into_iter().enumerate() {
             self.set(name, Some(&format!("{}{}", issued.certificates[at], keys.0[at].reveal())))?;
         }
         Ok(())
@@ -186,16 +166,16 @@ impl MachineDir {
     /// The first certificate in one of the machine's files.
     #[must_use]
     pub fn certificate(&self, name: &str) -> Option<ParsedCertificate> {
-        bundle::parse(&self.text(name)).into_iter().next()
+        bundle::parse(&self.replaceable_text(name)).into_iter().next()
     }
 
     /// Whether all the machine's certificates are from these CAs.
     #[must_use]
     pub fn is_certified_by(&self, [clients, peers]: &CaPair) -> bool {
-        CERTIFICATES.into_iter().zip([clients, peers, clients]).all(|(name, chain)| {
+        Self::CERTIFICATES.into_iter().zip([clients, peers, clients]).all(|(name, chain)| {
             let signers = bundle::parse(chain);
             self.certificate(name).zip(signers.first()).is_some_and(|(it, ca)| it.is_signed_by(ca))
-                && bundle::has_issuers_from(&self.text(name), chain)
+                && bundle::has_issuers_from(&self.replaceable_text(name), chain)
         })
     }
 
@@ -216,8 +196,11 @@ impl MachineDir {
         profile: &CertificateProfile,
         now: SystemTime,
     ) -> Option<&'static str> {
-        for name in CERTIFICATES {
-            let Some(certificate) = self.certificate(name) else { return Some("one is damaged") };
+        for name in Self::CERTIFICATES {
+            let has_key = |it: &_| Key::of(it, &self.replaceable_text(name)).is_some();
+            let Some(certificate) = self.certificate(name).filter(has_key) else {
+                return Some("one is damaged");
+            };
             let ([start, end], life) = (certificate.validity(), life_of(&certificate));
             if now < start {
                 return Some("they are not valid yet, so a clock is or was wrong");
@@ -226,13 +209,14 @@ impl MachineDir {
                 return Some("half of their life is over");
             }
         }
-        if self.ca_state().is_ok_and(|state| !self.is_certified_by(state.for_machines())) {
+        let Ok(state) = self.ca_state() else { return Some("the certificate of a CA is missing") };
+        if !self.is_certified_by(state.for_machines()) {
             return Some("they are from another CA");
         }
         let wanted = profile.sans.iter().filter(|it| !LOOPBACK.contains(&it.as_str()));
         // The server certificate may have had a new address as an extra SAN already.
         let lacks_address = || {
-            let (host, state) = (self.credential().ok()?.host().ok()?, self.ca_state().ok()?);
+            let host = self.credential().ok()?.host().ok()?;
             self.certificate(Self::PEER)?
                 .verify(&bundle::parse(&state.for_machines()[1]), Some(&host))
                 .err()
@@ -262,39 +246,6 @@ impl MachineDir {
         }
     }
 
-    /// The state is written last, so an interrupted change is repeated.
-    fn write_state(&self, state: &CaState) -> Result<(), Error> {
-        let former = self.ca_state().ok();
-        for (at, name) in AUTHORITIES.into_iter().enumerate() {
-            // The root above an intermediate CA is not trusted: its other CAs could certify `root`.
-            let trusted = |state: &CaState| {
-                String::from_iter(state.trusted().map(|pair| bundle::first(&pair[at])))
-            };
-            let unwanted =
-                former.as_ref().map(trusted).unwrap_or_default() + &state.retired_bundle();
-            self.set(name, Some(&bundle::update(&self.text(name), &trusted(state), &unwanted)))?;
-        }
-        let retired = bundle::parse(&state.retired_bundle());
-        for name in KEYS.into_iter().filter(|_| !retired.is_empty() && self.can_sign()) {
-            let mut keys = bundle::keys(&read(&self.file(name))?);
-            keys.retain(|key| retired.iter().all(|ca| Key::of(ca, key).is_none()));
-            self.set(name, Some(&keys.concat()))?;
-        }
-        let has_issuers = state.trusted().any(|[chain, _]| bundle::parse(chain).len() > 1);
-        self.set(CHAIN, has_issuers.then(|| state.client_bundle()).as_deref())?;
-        self.set_json(CA_STATE, (has_issuers || state.version > 0).then_some(state))
-    }
-
-    /// Keeps the present keys, because a rotation may just be starting with one of them.
-    fn merge_keys(&self, added: &[String; 2]) -> Result<(), Error> {
-        for (name, added) in KEYS.into_iter().zip(added) {
-            let (added, mut kept) = (bundle::keys(added), bundle::keys(&self.text(name)));
-            kept.retain(|key| !added.contains(key));
-            self.set(name, Some(&(added.concat() + &kept.concat())))?;
-        }
-        Ok(())
-    }
-
     /// Keeps out other threads and processes that change several files.
     fn lock(&self) -> Result<File, Error> {
         let locked = File::open(&self.0).and_then(|file| file.lock().map(|()| file));
@@ -302,8 +253,13 @@ impl MachineDir {
     }
 
     /// The text of a file that may be missing.
-    fn text(&self, name: &str) -> String {
-        read(&self.file(name)).unwrap_or_default()
+    fn text(&self, name: &str) -> Result<String, Error> {
+        read_if_present(&self.file(name))
+    }
+
+    /// The text of a file that a renewal replaces if it cannot be read.
+    fn replaceable_text(&self, name: &str) -> String {
+        self.text(name).unwrap_or_default()
     }
 
     fn read_json<T: DeserializeOwned>(&self, name: &str) -> Result<T, Error> {

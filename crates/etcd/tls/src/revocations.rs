@@ -32,6 +32,10 @@ pub struct RevocationRules {
     pub common_names: BTreeMap<String, SystemTime>,
     /// The CAs whose certificates are valid from this long before they are issued.
     pub backdating_cas: Vec<(ParsedCertificate, Duration)>,
+    /// Only serial numbers with this suffix are backdated. Other tools can use the same CAs.
+    pub backdated_suffix: String,
+    /// The serial numbers that are exempt from `common_names`.
+    pub exempt_serials: BTreeSet<String>,
     /// The prefixes of the serial numbers that are exempt from `common_names`.
     pub exempt_prefixes: Vec<String>,
     /// The CAs whose signatures no longer count.
@@ -63,10 +67,11 @@ struct ConnectionGroup {
     signals: BTreeMap<u64, Arc<CloseSignal>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct CloseSignal {
     is_set: AtomicBool,
     reader: AtomicWaker,
+    opened: SystemTime,
 }
 
 /// Removes a connection from its table when it is dropped.
@@ -105,7 +110,8 @@ impl Revocations {
     pub fn guard_chain<S>(&self, stream: S, shown: &[CertificateDer<'_>]) -> Revocable<S> {
         let encoded: Arc<[u8]> = shown.iter().flat_map(|der| der.iter().copied()).collect();
         let chain = Vec::from_iter(shown.iter().flat_map(|der| ParsedCertificate::from_der(der)));
-        let (signal, mut table) = (Arc::<CloseSignal>::default(), self.0.lock());
+        let (is_set, reader, opened) = (false.into(), AtomicWaker::new(), SystemTime::now());
+        let (signal, mut table) = (Arc::new(CloseSignal { is_set, reader, opened }), self.0.lock());
         // The rules may have changed during the handshake.
         if table.rules.excludes(&chain) {
             signal.set();
@@ -125,6 +131,16 @@ impl Revocations {
         self.0.lock().groups.values().filter_map(|group| group.chain.first().cloned()).collect()
     }
 
+    /// The client certificates of the connections that have been open since before this time.
+    /// `None` stands for the clients without one.
+    #[must_use]
+    pub fn connected_before(&self, time: SystemTime) -> Vec<Option<ParsedCertificate>> {
+        let table = self.0.lock();
+        let is_earlier =
+            |group: &&ConnectionGroup| group.signals.values().any(|it| it.opened < time);
+        table.groups.values().filter(is_earlier).map(|group| group.chain.first().cloned()).collect()
+    }
+
     pub(crate) fn contains(&self, serial: &str) -> bool {
         self.0.lock().rules.revokes(serial)
     }
@@ -142,9 +158,11 @@ impl RevocationRules {
 
     fn revokes_name(&self, leaf: &ParsedCertificate) -> bool {
         let Some(limit) = self.common_names.get(&leaf.names().common_name) else { return false };
-        let backdated = self.backdating_cas.iter().find(|(ca, _)| leaf.is_signed_by(ca));
         let serial = leaf.serial();
+        let backdated = (self.backdating_cas.iter())
+            .find(|(ca, _)| serial.ends_with(&self.backdated_suffix) && leaf.is_signed_by(ca));
         *limit >= leaf.validity()[0] + backdated.map_or(Duration::ZERO, |(_, span)| *span)
+            && !self.exempt_serials.contains(&serial)
             && !self.exempt_prefixes.iter().any(|it| serial.starts_with(it))
     }
 

@@ -476,6 +476,10 @@ own_calls! {
             config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
         ConfigSet any VerifiedRoot added.autopilot:
             config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
+        ConfigPreviewGet any VerifiedRoot added.autopilot:
+            config_preview(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigPreviewResponse;
+        RevocationRevoke any VerifiedRoot added.autopilot:
+            revoke_with_report(autopilotpb::RevokeRequest) -> autopilotpb::RevocationReport;
     }
     History {
         HistoryTimes any Identity history:

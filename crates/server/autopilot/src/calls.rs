@@ -13,7 +13,7 @@ use upkeep::question::{Answer, Question};
 
 use crate::exchange::json;
 use crate::pilot::{Heritage, Pilot, VOTERS_MAX, check_room, from_now, life};
-use crate::{drain, events, member_reports, rotation, settings, users};
+use crate::{consequences, drain, events, member_reports, revocation, rotation, settings, users};
 
 #[async_trait]
 impl Autopilot for Pilot {
@@ -37,7 +37,9 @@ impl Autopilot for Pilot {
             })
         });
         let (timeline, conflicts) = self.timeline_statuses();
+        let state = self.machine_dir().ok().and_then(|directory| directory.ca_state().ok());
         Ok(message!(pb::StatusResponse {
+            ca_expiries: state.map(|it| users::ca_expiries(&registry, &it)).unwrap_or_default(),
             timeline: Some(timeline),
             conflicts: conflicts,
             registry: Some((*registry).clone()),
@@ -140,14 +142,16 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::RevokeRequest,
     ) -> Result<pb::RevokeResponse, Status> {
-        let count = users::revoke(self, &request.name).await?;
-        let if_none = match self.handle.can_revoke_unlisted() {
-            true => {
-                "no certificate has this user in `etcdctl cert list`; unlisted ones are revoked"
-            }
-            false => "no certificate has this user or number; see `etcdctl cert list`",
-        };
-        revoked(count, if_none).inspect(|_| info!("name" = request.name, "revoked certificates"))
+        let report = revocation::revoke(self, &request.name).await?;
+        revoked(report.certificates.len(), &report.if_none)
+    }
+
+    async fn revoke_with_report(
+        &self,
+        _: &Caller,
+        request: pb::RevokeRequest,
+    ) -> Result<pb::RevocationReport, Status> {
+        revocation::revoke(self, &request.name).await
     }
 
     async fn ca_status(
@@ -183,6 +187,15 @@ impl Autopilot for Pilot {
         Ok(settings::get(self).await)
     }
 
+    async fn config_preview(
+        &self,
+        _: &Caller,
+        request: pb::ConfigSetRequest,
+    ) -> Result<pb::ConfigPreviewResponse, Status> {
+        let consequences = consequences::of(self, &settings::propose(self, &request).await?).await;
+        Ok(message!(pb::ConfigPreviewResponse { consequences: consequences }))
+    }
+
     async fn backup_facts(
         &self,
         _: &Caller,
@@ -199,13 +212,9 @@ impl Autopilot for Pilot {
             });
             named.await?;
         }
-        let authorities = match request.wants_authorities && self.machine_dir().is_ok() {
-            true if self.is_voter() && !self.machine_dir()?.can_sign() => {
-                warn!("saving a backup without the authorities, whose keys this voter lacks");
-                String::new()
-            }
-            true => json(&heritage(self)?),
-            false => String::new(),
+        let (authorities, leaked_recipients) = match self.machine_dir() {
+            Ok(_) if request.wants_authorities => authorities(self, request)?,
+            _ => Default::default(),
         };
         let clock_ahead_seconds =
             if request.compares_clocks { member_reports::clock_ahead_s(self).await } else { 0 };
@@ -224,13 +233,33 @@ impl Autopilot for Pilot {
             history: registry.history.clone(),
             restored_from: registry.restored_from.clone(),
             authorities: authorities,
+            leaked_recipients: leaked_recipients,
             clock_ahead_seconds: clock_ahead_seconds,
         }))
     }
 }
 
-fn heritage(pilot: &Pilot) -> Result<Heritage, Status> {
-    let (keyring, (registry, _)) = (pilot.keyring()?, pilot.cluster());
+/// What an encrypted backup gets, and the recipients that must not get it.
+fn authorities(
+    pilot: &Pilot,
+    request: pb::BackupFactsRequest,
+) -> Result<(String, Vec<String>), Status> {
+    if pilot.is_voter() && !pilot.machine_dir()?.can_sign() {
+        warn!("saving a backup without the authorities, whose keys this voter lacks");
+        return Ok(Default::default());
+    }
+    // The keys and the recipients are read together, because a rotation may be starting.
+    let keyring = pilot.keyring()?.without_pending_keys();
+    let leaked = Vec::from_iter(keyring.state.leaked_recipients.clone());
+    if !leaked.is_empty() && !request.checks_recipients {
+        warn!("saving a backup without the CAs, because this etcdctl would accept a leaked key");
+        return Ok((String::new(), leaked));
+    }
+    Ok((json(&heritage(pilot, keyring)?), leaked))
+}
+
+fn heritage(pilot: &Pilot, keyring: pki::Keyring) -> Result<Heritage, Status> {
+    let registry = pilot.cluster().0;
     let machines = registry.machines.iter().filter(|it| it.is_revoked).map(|it| &it.hash);
     let users = registry.certificates.iter().filter(|it| it.is_revoked);
     Ok(Heritage {

@@ -1,23 +1,20 @@
-//! Keeps the files of a machine current, and applies revocations.
+//! Keeps the files of a machine current.
 
 use std::future::pending;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use config::Config;
-use pki::{CertificateProfile, MachineDir, bundle};
+use pki::{CertificateProfile, MachineDir};
 use proto::autopilotpb::Registry;
-use tls::RevocationRules;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tracing::{info, warn};
 
 use crate::enrolment::{self, ApplyOptions, EnrolmentError, cache_of};
 use crate::lineage::Lineage;
+use crate::listener_rules::note_own_key;
 use crate::pilot::{Pilot, profile, recorded_ca_state};
 use crate::{machines, settings};
-
-/// How many of its own peer keys a member remembers. By default, that is enough for decades.
-const OWN_KEYS_MAX: usize = 256;
 
 /// What to do if no running machine has the keys of the authorities.
 pub const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; if no voter has \
@@ -54,7 +51,11 @@ pub async fn keep(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
         let looked = async {
             // A failure in one of these steps must not hold up the others.
             let stored = led.map_or(Ok(()), |pilot| store_facts(pilot, &directory));
-            let renewed = renew_if_due(&directory, config).await;
+            let is_revoked = pilot.is_some_and(|pilot| has_revoked_file(pilot, &directory));
+            let renewed = match is_revoked {
+                true => renew(&directory, config, "one is revoked").await,
+                false => renew_if_due(&directory, config).await,
+            };
             if let Some(pilot) = led {
                 machines::claim(pilot, &directory.credential()?).await?;
                 record_ca_state(pilot).await?;
@@ -100,51 +101,6 @@ pub async fn retire(config: &Config) {
     }
 }
 
-/// Passes the revoked certificates to the listeners, at once and after each change.
-pub fn follow_revocations(pilot: Pilot) -> impl Future<Output = ()> {
-    let mut changes = pilot.handle.watch_cluster();
-    revoke(&pilot);
-    async move {
-        while changes.changed().await.is_ok() {
-            revoke(&pilot);
-        }
-    }
-}
-
-/// Passes the certificates and CAs that are revoked at present to the listeners.
-pub fn revoke(pilot: &Pilot) {
-    let ((registry, _), mut rules) = (pilot.cluster(), RevocationRules::default());
-    pilot.observe_registry(&registry);
-    let machines = registry.machines.iter().filter(|it| it.is_revoked);
-    let users = registry.certificates.iter().filter(|it| it.is_revoked);
-    rules.serial_prefixes = machines.map(|it| pki::serial_prefix(&it.hash)).collect();
-    rules.serials = users.map(|it| it.serial.clone()).collect();
-    // `keep` logs it if the files cannot be updated.
-    if let Ok(directory) = pilot.machine_dir()
-        && let Some(state) = pilot.ca_state().ok().or_else(|| recorded_ca_state(&registry))
-    {
-        note_own_key(pilot, &directory);
-        rules.retired_cas = bundle::parse(&state.retired_bundle());
-        let own = state.trusted().flat_map(|[chain, _]| bundle::parse(&bundle::first(chain)));
-        rules.backdating_cas = own.map(|ca| (ca, pki::BACKDATED)).collect();
-        rules.spared_keys = state.spared_keys;
-    }
-    pilot.listeners.peers.set_rules(rules.clone());
-    for (user, time) in &registry.revoked_users {
-        let issued = UNIX_EPOCH + Duration::from_secs(time.unsigned_abs());
-        rules.common_names.insert(user.clone(), issued);
-    }
-    let listed =
-        registry.certificates.iter().filter(|it| rules.common_names.contains_key(&it.user));
-    let of_machines = registry.machines.iter().map(|it| pki::serial_prefix(&it.hash));
-    rules.exempt_prefixes = listed.map(|it| it.serial.clone()).chain(of_machines).collect();
-    pilot.listeners.metrics.set_rules(rules.clone());
-    // Without authentication, a client certificate is the only protection.
-    let has_auth = pilot.handle.peek(|state| state.auth.is_enabled());
-    rules.admits_anonymous = pilot.config.cluster.client_cert_optional.then_some(has_auth);
-    pilot.listeners.clients.set_rules(rules);
-}
-
 /// The certificates that a machine needs, by what it has last learned from its cluster.
 ///
 /// # Errors
@@ -160,14 +116,32 @@ pub fn wanted_profile(
     Ok(CertificateProfile { has_unique_serials, ..profile(&config, &directory.credential()?)? })
 }
 
-/// A voter signs for itself, so a cluster also starts after all its certificates have expired.
+/// Regenerates the machine's files, and renews its certificates if they are due or damaged.
 ///
 /// # Errors
 ///
-/// When the certificates are due or damaged, and are not renewed.
+/// When a file cannot be read, or the certificates are not renewed.
 pub async fn renew_if_due(directory: &MachineDir, config: &Config) -> Result<(), EnrolmentError> {
+    directory.check_readable()?;
+    // Without any copy of the CAs, the renewal fetches them from a voter.
+    if directory.ca_state().is_ok() {
+        for name in directory.regenerate()? {
+            info!("path" = %directory.file(name).display(), "regenerated a file");
+        }
+    }
+    match directory.renewal_reason(&wanted_profile(directory, config)?, SystemTime::now()) {
+        Some(reason) => renew(directory, config, reason).await,
+        None => Ok(()),
+    }
+}
+
+/// A voter signs for itself, so a cluster also starts after all its certificates have expired.
+async fn renew(
+    directory: &MachineDir,
+    config: &Config,
+    reason: &str,
+) -> Result<(), EnrolmentError> {
     let profile = wanted_profile(directory, config)?;
-    let Some(reason) = directory.renewal_reason(&profile, SystemTime::now()) else { return Ok(()) };
     match directory.keyring().ok().filter(|it| it.signers(it.state.for_machines()).is_ok()) {
         Some(keyring) => directory.renew(&keyring, &profile)?,
         None => ask_voters(directory, config).await?,
@@ -179,6 +153,15 @@ pub async fn renew_if_due(directory: &MachineDir, config: &Config) -> Result<(),
     }
     info!("reason" = reason, "renewed this machine's certificates");
     Ok(())
+}
+
+/// Whether an operator has revoked the serial number of one of this machine's certificates.
+fn has_revoked_file(pilot: &Pilot, directory: &MachineDir) -> bool {
+    let own = MachineDir::CERTIFICATES.map(|name| Some(directory.certificate(name)?.serial()));
+    let is_own = |serial: &String| own.iter().flatten().any(|it| it == serial);
+    // Until then, a renewal has the same serial number.
+    directory.cache().has_unique_serials
+        && pilot.cluster().0.certificates.iter().any(|it| it.is_revoked && is_own(&it.serial))
 }
 
 /// This machine does not ask itself, so it gives up the keys only if another one has them.
@@ -201,15 +184,13 @@ fn store_facts(pilot: &Pilot, directory: &MachineDir) -> Result<(), EnrolmentErr
     pilot.ca_state()?;
     directory.set_cache(&cache_of(pilot))?;
     directory.set_peers(&pilot.peer_urls())?;
-    Ok(Lineage::of(pilot).write(&pilot.config.data_dir)?)
-}
-
-fn note_own_key(pilot: &Pilot, directory: &MachineDir) {
-    let key = directory.certificate(MachineDir::PEER).map(|it| it.public_key());
-    let mut keys = pilot.run.peer_keys.lock();
-    if keys.len() < OWN_KEYS_MAX {
-        keys.extend(key);
+    if directory.file(MachineDir::CONFIGURATION).exists()
+        && !directory.file(MachineDir::ETCDCTL).exists()
+    {
+        directory
+            .write_etcdctl_variables(&pilot.config.advertise_client_urls.to_strings().join(","))?;
     }
+    Ok(Lineage::of(pilot).write(&pilot.config.data_dir)?)
 }
 
 /// Brings the registry up to date after a restore, or after an expired CA was replaced here.

@@ -4,7 +4,8 @@
 //! 1. The machine fetches the certificate of the peers' authority, and compares its key with the
 //!    token. It sends nothing on this connection, whose server is not verified.
 //! 2. It connects again, and verifies the server by that authority. It sends its credential and new
-//!    public keys, and at the first time the token's secret.
+//!    public keys, and at the first time the token's secret. After a CA rotation, it also needs
+//!    a [`KeyProof`] or a new token.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,9 +16,10 @@ use axum::extract::State;
 use axum::routing::{get, put};
 use futures_util::future::join_all;
 use pki::{
-    CertificateProfile, ClusterCache, Credential, Issued, MachineDir, MachineKeys, PublicKeys,
-    Variables,
+    CertificateProfile, ClusterCache, Credential, Issued, KeyProof, MachineDir, MachineKeys,
+    PublicKeys, Variables,
 };
+use proto::autopilotpb::Registry;
 use recovery::Timeline;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -30,7 +32,7 @@ pub use crate::exchange::GUEST_PROTOCOL;
 use crate::exchange::{GREETING_PATH, answer, guest, guest_connector, json, request};
 use crate::lineage::{Greeting, Lineage, recorded_timeline};
 use crate::pilot::Pilot;
-use crate::{machines, settings};
+use crate::{machines, reachability, settings};
 
 const ADDRESS_PATH: &str = "/address";
 const CERTIFICATES_PATH: &str = "/certificates";
@@ -92,6 +94,9 @@ struct Applicant {
     cluster: Option<String>,
     #[serde(default)]
     timeline: Timeline,
+    /// Releases up to 0.1.4 do not send these.
+    #[serde(default)]
+    proofs: Vec<KeyProof>,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -179,7 +184,7 @@ pub async fn apply(
     options: ApplyOptions,
 ) -> Result<ClusterFacts, EnrolmentError> {
     let (keys, applicant) =
-        (MachineKeys::generate()?, Applicant::new(directory.credential()?, data_dir)?);
+        (MachineKeys::generate()?, Applicant::new(directory, directory.credential()?, data_dir)?);
     let body = json(&Application { applicant, options, keys: keys.public() });
     let Grant { issued, facts } = send(directory, peers, CERTIFICATES_PATH, body).await?;
     if facts.used_target.is_some() {
@@ -203,7 +208,7 @@ pub async fn request_move(
     moved: &Credential,
     step: MoveStep,
 ) -> Result<(), EnrolmentError> {
-    let body = json(&(Applicant::new(moved.clone(), data_dir)?, step));
+    let body = json(&(Applicant::new(directory, moved.clone(), data_dir)?, step));
     send(directory, peers, ADDRESS_PATH, body).await
 }
 
@@ -214,7 +219,11 @@ pub fn pages(pilot: &Pilot) -> Router {
     let pages = Router::new().route(GREETING_PATH, get(greet)).route(CERTIFICATES_PATH, put(issue));
     let relocate =
         async |State(pilot): State<Pilot>, body: Body| answer(move_machine(&pilot, body).await);
-    pages.route(ADDRESS_PATH, put(relocate)).with_state(pilot.clone())
+    let probe = async |State(pilot): State<Pilot>, body: Body| {
+        answer(reachability::respond(&pilot, body).await)
+    };
+    let pages = pages.route(ADDRESS_PATH, put(relocate)).route(reachability::PATH, put(probe));
+    pages.with_state(pilot.clone())
 }
 
 /// The page for the guests of a member that does not run yet.
@@ -232,9 +241,15 @@ pub(crate) fn cache_of(pilot: &Pilot) -> ClusterCache {
 }
 
 impl Applicant {
-    fn new(credential: Credential, data_dir: &Path) -> Result<Self, EnrolmentError> {
+    fn new(
+        directory: &MachineDir,
+        credential: Credential,
+        data_dir: &Path,
+    ) -> Result<Self, EnrolmentError> {
         let timeline = recorded_timeline(data_dir).map_err(EnrolmentError::Unavailable)?;
-        Ok(Self { credential, cluster: Lineage::read(data_dir).map(|it| it.cluster), timeline })
+        let (cluster, proofs) =
+            (Lineage::read(data_dir).map(|it| it.cluster), directory.proofs(&credential));
+        Ok(Self { credential, cluster, timeline, proofs })
     }
 
     /// Checks that this member can decide about the machine.
@@ -255,6 +270,28 @@ impl Applicant {
             return Err(Status::permission_denied("its credential is revoked"));
         }
         Ok(())
+    }
+
+    /// After a rotation, the credential alone could come from a stolen machine or an old disk.
+    fn check_current(
+        &self,
+        pilot: &Pilot,
+        token_secret: Option<&str>,
+        registry: &Registry,
+    ) -> Result<(), Status> {
+        let state = pilot.ca_state()?;
+        if !state.has_rotated()
+            || !pilot.requires_proofs()
+            || self.proofs.iter().any(|proof| proof.is_valid(&self.credential, &state))
+        {
+            return Ok(());
+        }
+        machines::check_token(token_secret, registry).map_err(|_| {
+            Status::unauthenticated(
+                "this machine has missed a CA rotation; run `etcdd join` on it with a new token \
+                 from `etcdctl token create`",
+            )
+        })
     }
 }
 
@@ -312,6 +349,7 @@ async fn move_machine(pilot: &Pilot, body: Body) -> Result<(), Status> {
     let credential = &applicant.credential;
     applicant.check_responsible(pilot).await?;
     let is_running = machines::check_move(pilot, credential).await?;
+    applicant.check_current(pilot, None, &pilot.cluster().0)?;
     pilot
         .keyring()?
         .check(credential, &profile(pilot, BTreeSet::new()))
@@ -336,6 +374,7 @@ async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
     }
     let granted = pilot.change(|registry, members| {
         machines::check(pilot, credential, token_secret, registry, members)?;
+        applicant.check_current(pilot, token_secret, registry)?;
         let issued = pilot
             .complete_keyring()?
             .issue(credential, &keys, &profile)

@@ -7,10 +7,12 @@
 //! |---|---|
 //! | [`presence`] | asks and shows what machines hold, and adds them as learners |
 //! | [`enrolment`] | gives certificates to machines with a token or a credential |
-//! | [`certificates`] | renews a machine's certificates, and applies revocations |
+//! | [`certificates`], [`listener_rules`] | renew a machine's files, and apply revocations |
 //! | [`machines`] | decides which machines belong to the cluster, and at which addresses |
-//! | `rotation`, `users`, `expiry` | rotate the CAs, issue user certificates, and report expiries |
-//! | [`settings`] | checks, stores and applies the shared settings |
+//! | [`reachability`] | lets peers try the new address of a machine that moves |
+//! | `rotation`, `leaks` | rotate the CAs, and first shut out what has leaked |
+//! | `users`, `revocation`, `expiry` | issue and revoke user certificates, and report expiries |
+//! | [`settings`], `consequences` | store the shared settings, and say what a change would cost |
 //! | `member_reports` | asks all members for their settings and certificates |
 //! | [`lineage`] | keeps a cluster apart from one that was restored from it |
 //! | [`conflicts`] | shows the member's timeline, and the others that it has found |
@@ -45,16 +47,21 @@ pub mod backups;
 mod calls;
 pub mod certificates;
 pub mod conflicts;
+mod consequences;
 mod drain;
 pub mod enrolment;
 mod events;
 mod exchange;
 mod expiry;
+mod leaks;
 pub mod lineage;
+pub mod listener_rules;
 pub mod machines;
 mod member_reports;
 mod pilot;
 pub mod presence;
+pub mod reachability;
+mod revocation;
 mod rotation;
 pub mod settings;
 mod users;

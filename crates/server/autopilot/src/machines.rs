@@ -65,10 +65,10 @@ pub(crate) fn check(
         None => check_token(token_secret, registry)?,
     }
     // A machine that has lost all its files returns at the same address, with a token.
-    let is_up =
-        |id: NodeId| id == pilot.handle.identity().node || pilot.handle.connected(id).is_some();
-    if let Some((id, _)) =
-        members.current.iter().find(|(id, it)| it.peer_urls.contains(peer_url) && is_up(**id))
+    if let Some((id, _)) = members
+        .current
+        .iter()
+        .find(|(id, it)| it.peer_urls.contains(peer_url) && pilot.is_connected(id.0))
     {
         return Err(Status::already_exists(format!(
             "member {id} has the URL {peer_url}; set --address or --port"
@@ -116,13 +116,19 @@ pub(crate) async fn replace(
             let why = format!("{name:?} still runs at {}", former.peer_url);
             return Err(Status::already_exists(format!("{why}; stop it first, or set --name")));
         }
-        if members.current.contains_key(&id) {
-            pilot.handle.change(MemberChange::Remove { id }).await.map_err(api::status_of)?;
-        }
-        update(pilot, &former.hash, |machine| machine.is_revoked = true).await?;
+        remove(pilot, former).await?;
         info!("name" = name, "peer-url" = former.peer_url, "removed a machine that is replaced");
     }
     Ok(())
+}
+
+/// Removes the member of a machine if it has one, and revokes the machine.
+pub(crate) async fn remove(pilot: &Pilot, machine: &Machine) -> Result<(), Status> {
+    let id = NodeId(machine.member);
+    if pilot.cluster().1.current.contains_key(&id) {
+        pilot.handle.change(MemberChange::Remove { id }).await.map_err(api::status_of)?;
+    }
+    update(pilot, &machine.hash, |machine| machine.is_revoked = true).await
 }
 
 /// Checks that a machine can move to the address in its credential. Returns whether it runs.
@@ -184,7 +190,7 @@ async fn update(pilot: &Pilot, hash: &str, change: impl Fn(&mut Machine)) -> Res
     updated.await
 }
 
-fn find<'a>(
+pub(crate) fn find<'a>(
     credential: &Credential,
     registry: &'a Registry,
     members: &Members,
@@ -198,14 +204,14 @@ fn find<'a>(
     }
 }
 
-fn unknown_machine() -> Status {
+pub(crate) fn unknown_machine() -> Status {
     Status::unauthenticated(
         "the cluster does not know this machine: it must join again; `etcdctl token create` prints \
          a new token",
     )
 }
 
-fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> {
+pub(crate) fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> {
     let hash = secret.map(pki::hash);
     let why = match registry.tokens.iter().find(|token| Some(&token.hash) == hash.as_ref()) {
         Some(token) if token.expires > from_now(Duration::ZERO) => return Ok(()),

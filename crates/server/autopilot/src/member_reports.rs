@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use config::Config;
 use futures_util::future::join_all;
-use pki::{Variables, bundle};
+use pki::{MachineDir, Variables, bundle};
 use serde::{Deserialize, Serialize};
 use state::Member;
 use tls::{Connector, ParsedCertificate};
@@ -15,6 +15,7 @@ use urls::Url;
 
 use crate::exchange::{Contact, json, request};
 use crate::expiry::unix_seconds;
+use crate::listener_rules;
 use crate::pilot::{Pilot, from_now, profile};
 
 pub(crate) const PATH: &str = "/autopilot/report";
@@ -35,11 +36,19 @@ pub(crate) struct MemberReport {
     pub(crate) flags: Variables,
     /// Why it cannot use the proposed settings.
     pub(crate) objection: Option<String>,
+    /// Its live settings with the proposed ones. Releases up to 0.1.4 do not report them.
+    pub(crate) proposed: Option<Variables>,
+    /// Whether it may lack changes, because it reaches no quorum.
+    pub(crate) is_behind: bool,
     pub(crate) ca_version: u64,
     pub(crate) has_all_keys: bool,
     /// Whether its certificates are from the CAs that remain after a rotation.
     pub(crate) uses_newest_cas: bool,
     pub(crate) clients: Vec<ConnectedClient>,
+    /// The users with a connection from before its present server certificate.
+    pub(crate) earlier_clients: BTreeSet<String>,
+    /// Its own certificates, with the file names as users.
+    pub(crate) own_certificates: Vec<ConnectedClient>,
     /// The public keys with which it has connected to peers.
     pub(crate) own_keys: BTreeSet<String>,
     /// The public keys of the peers that are connected to it.
@@ -152,29 +161,47 @@ async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Sta
         return Err(Status::not_found("another member has its address"));
     }
     // This catches up if possible. Without a quorum, the report still shows what the member uses.
-    pilot.has_quorum().await;
+    let is_behind = !pilot.has_quorum().await;
+    listener_rules::apply(pilot);
     let effective = pilot.effective_config().map_err(Status::internal)?;
     let (settings, now_seconds) = (effective.live_settings(), Some(from_now(Duration::ZERO)));
-    let mut report = MemberReport { settings, now_seconds, ..MemberReport::default() };
+    let mut report = MemberReport { settings, now_seconds, is_behind, ..MemberReport::default() };
     if let Some(proposed) = &asked.proposed {
         report.objection = check_settings(pilot, &effective, proposed).await.err();
+        report.proposed = pilot.config_with(proposed.clone()).ok().map(|it| it.live_settings());
     }
     let Ok(directory) = pilot.machine_dir() else { return Ok(report) };
     let (state, (registry, _), listeners) = (pilot.ca_state()?, pilot.cluster(), &pilot.listeners);
     let old_ca =
         state.next.as_ref().and_then(|_| bundle::parse(&state.current[0]).into_iter().next());
-    for certificate in [&listeners.clients, &listeners.metrics].map(|it| it.connected()).concat() {
+    let described = |certificate: &ParsedCertificate, user: String| {
         let serial = certificate.serial();
-        report.clients.push(ConnectedClient {
-            user: certificate.names().common_name,
+        let mut prefixes = registry.machines.iter().map(|it| pki::serial_prefix(&it.hash));
+        ConnectedClient {
+            user,
             expires: unix_seconds(certificate.validity()[1]),
-            is_machine: registry
-                .machines
-                .iter()
-                .any(|it| serial.starts_with(&pki::serial_prefix(&it.hash))),
+            is_machine: prefixes.any(|prefix| serial.starts_with(&prefix)),
             is_old: old_ca.as_ref().is_some_and(|ca| certificate.is_signed_by(ca)),
             serial,
-        });
+        }
+    };
+    let connected = [&listeners.clients, &listeners.metrics].map(|it| it.connected()).concat();
+    report.clients = connected.iter().map(|it| described(it, it.names().common_name)).collect();
+    let own = |name: &str| Some(described(&directory.certificate(name)?, name.to_owned()));
+    report.own_certificates = MachineDir::CERTIFICATES.into_iter().filter_map(own).collect();
+    if let Ok(written) = directory.file(MachineDir::SERVER).metadata().and_then(|it| it.modified())
+    {
+        let earlier =
+            [&listeners.clients, &listeners.metrics].map(|it| it.connected_before(written));
+        let user = |it: Option<ParsedCertificate>| match it {
+            None => Some(String::new()),
+            // `etcdctl` reads a machine's files at each call.
+            Some(it) => Some(described(&it, it.names().common_name))
+                .filter(|it| !it.is_machine)
+                .map(|it| it.user),
+        };
+        let users = earlier.concat().into_iter().filter_map(user);
+        report.earlier_clients = users.take(CLIENTS_MAX / 2).collect();
     }
     report.clients.sort_by_key(|client| (!client.is_old, client.expires));
     report.clients.truncate(CLIENTS_MAX);
@@ -210,6 +237,13 @@ async fn check_settings(
     {
         let credential = directory.credential()?;
         keyring.check(&credential, &profile(&next, &credential)?)?;
+    }
+    if before["backup-encrypt-to"] != after["backup-encrypt-to"]
+        && let Ok(state) = pilot.ca_state()
+        && let Some(leaked) =
+            after["backup-encrypt-to"].split(',').find(|it| state.leaked_recipients.contains(*it))
+    {
+        return Err(format!("the private key of {leaked} has leaked; use a new one"));
     }
     let has_changed =
         ["backup-encrypt-to", "backup-target"].iter().any(|it| before[*it] != after[*it]);

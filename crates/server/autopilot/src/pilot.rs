@@ -63,6 +63,8 @@ pub(crate) struct MemberRun {
     pub(crate) machine: Option<String>,
     /// What the backup schedule needs an operator for.
     pub(crate) backup_problems: Mutex<Vec<BackupProblem>>,
+    /// Is held while the listeners get their rules.
+    pub(crate) revoking: Mutex<()>,
     registry_timer: Mutex<VersionTimer>,
 }
 
@@ -98,6 +100,15 @@ pub struct Heritage {
 impl Heritage {
     /// Adds the revocations to the registry of an earlier backup, which may lack their records.
     pub fn revoke_in(&self, registry: &mut Registry) {
+        // A later cluster may have revoked a user without having the records of this backup.
+        for certificate in registry.certificates.iter_mut().filter(|it| !it.is_anonymous) {
+            let (later, known) = (
+                self.revoked_users.get(&certificate.user),
+                registry.revoked_users.get(&certificate.user),
+            );
+            let issued = certificate.expires - certificate.life_seconds;
+            certificate.is_revoked |= later > known && later >= Some(&issued);
+        }
         registry.revoked_users.extend(self.revoked_users.clone());
         registry.machines.retain(|it| !self.revoked_machines.contains(&it.hash));
         for hash in self.revoked_machines.clone() {
@@ -138,6 +149,7 @@ impl Pilot {
             peer_keys,
             machine,
             backup_problems,
+            revoking: Mutex::default(),
             registry_timer,
         });
         Self { handle: handle.clone(), config: Arc::new(config.clone()), run, listeners }
@@ -203,8 +215,12 @@ impl Pilot {
     /// Whether this member leads, or reaches its leader. A learner never forgets a lost leader.
     #[must_use]
     pub fn is_led(&self) -> bool {
-        let (handle, leader) = (&self.handle, self.handle.leading().leadership.leader);
-        leader.is_some_and(|id| id == handle.identity().node || handle.connected(id).is_some())
+        self.handle.leading().leadership.leader.is_some_and(|id| self.is_connected(id.0))
+    }
+
+    /// Whether this is the member with this ID, or has a connection to it.
+    pub(crate) fn is_connected(&self, member: u64) -> bool {
+        member == self.handle.identity().node.0 || self.handle.connected(NodeId(member)).is_some()
     }
 
     /// Whether a quorum confirms at once that this member's state is current.
@@ -282,6 +298,11 @@ impl Pilot {
     /// Whether all members know shared settings and CA rotation.
     pub(crate) fn is_upgraded(&self) -> bool {
         self.handle.peek(|state| state.level >= Level::SHARED_SETTINGS)
+    }
+
+    /// Whether all members send and check a [`pki::KeyProof`].
+    pub(crate) fn requires_proofs(&self) -> bool {
+        self.handle.peek(|state| state.level >= Level::KEY_PROOFS)
     }
 
     /// Waits until this member has applied all committed changes.

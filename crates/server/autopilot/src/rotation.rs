@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pki::{Authorities, Authority, CaState, Keyring, RotationPhase, bundle};
 use proto::autopilotpb::ca_rotate_request::Step;
-use proto::autopilotpb::{CaDependent, CaRotateRequest, CaStatusResponse, Registry};
+use proto::autopilotpb::{CaDependent, CaRotateRequest, CaStatusResponse, Machine, Registry};
 use proto::message;
 use state::Member;
 use tokio::time::{Instant, sleep};
@@ -16,10 +16,11 @@ use tonic::Status;
 use tracing::info;
 
 use crate::exchange::json;
+use crate::leaks::{self, Leaks};
 use crate::machines::is_valid;
 use crate::member_reports::{self, MemberReport, MemberReports, label};
 use crate::pilot::{Pilot, from_now, profile, recorded_ca_state};
-use crate::users::signer_id;
+use crate::users::{check_room_to_rotate, serials_in_use, signer_id};
 
 /// The pause between two probes. A member needs a few syncs to follow a step.
 const POLL: Duration = Duration::from_millis(200);
@@ -41,8 +42,9 @@ pub(crate) async fn rotate(
     let given = bundle::parse(&request.certificate_pem);
     let is_same_ca = given.is_empty()
         || bundle::parse(&state.newest()[0]).first().is_some_and(|ca| given.contains(ca));
+    let mut notes = Vec::new();
     match (request.step(), state.phase) {
-        (Step::Start, RotationPhase::Idle) => start(pilot, &keyring, request).await?,
+        (Step::Start, RotationPhase::Idle) => notes = start(pilot, &keyring, request).await?,
         (Step::Reissue, RotationPhase::Trusting) | (Step::Finish, RotationPhase::Reissuing) => {
             advance(pilot, state, request).await?
         }
@@ -50,13 +52,27 @@ pub(crate) async fn rotate(
         (Step::Start, _) if !is_same_ca => {
             return refuse("a rotation to another CA is in progress; finish or abort it first");
         }
+        (Step::Start, _) if !Leaks::of(pilot, request).await?.precede(state) => {
+            return refuse(
+                "a rotation is in progress, and its keys may have leaked too; finish or abort it, \
+                 and then repeat this command",
+            );
+        }
         (Step::Start, _) | (Step::Reissue, RotationPhase::Reissuing) => {}
         (Step::Abort | Step::Finish, RotationPhase::Idle) if state.version > 0 => {}
         (Step::Finish, RotationPhase::Trusting) => {
             return refuse("the members still use the old CAs; run `etcdctl ca reissue` first");
         }
         (Step::Abort, RotationPhase::Reissuing) => {
-            return refuse("the members use the new CAs already; finish this rotation");
+            // The tokens name the new peer CA.
+            let change = |registry: &mut Registry| {
+                registry.tokens.clear();
+                Ok(())
+            };
+            commit(pilot, state, &state.reverted(), change).await?;
+            notes.push(
+                "The members return to the old CAs. Repeat this to drop the new ones.".to_owned(),
+            );
         }
         (_, RotationPhase::Idle) => {
             return refuse("no rotation is in progress; run `etcdctl ca start` first");
@@ -64,10 +80,25 @@ pub(crate) async fn rotate(
         _ => return refuse("this step is unknown"),
     }
     let state = pilot.ca_state()?;
-    described(pilot, &state, &await_members(pilot, &state).await)
+    let mut response = described(pilot, &state, &await_members(pilot, &state).await)?;
+    response.notes = notes;
+    if !pilot.requires_proofs() && request.step() != Step::Abort {
+        response.warnings.push(
+            "until `etcdctl upgrade finish`, a copy of a machine's files still gets the new keys, \
+             unless you remove that machine"
+                .to_owned(),
+        );
+    }
+    Ok(response)
 }
 
-async fn start(pilot: &Pilot, present: &Keyring, request: &CaRotateRequest) -> Result<(), Status> {
+/// Returns what it has done about the leaks.
+async fn start(
+    pilot: &Pilot,
+    present: &Keyring,
+    request: &CaRotateRequest,
+) -> Result<Vec<String>, Status> {
+    let leaks = Leaks::of(pilot, request).await?;
     let CaRotateRequest { certificate_pem, key_pem, .. } = request;
     let (state, directory) = (&present.state, pilot.machine_dir()?);
     let prepare = || -> Result<Keyring, String> {
@@ -85,26 +116,37 @@ async fn start(pilot: &Pilot, present: &Keyring, request: &CaRotateRequest) -> R
         started.reissuing().concluded(BTreeSet::new()).check_not_retired()?;
         let (config, own) = (pilot.effective_config()?, directory.credential()?);
         // Name constraints must allow the addresses of all machines.
-        for machine in pilot.cluster().0.machines.iter().filter(|it| !it.is_revoked) {
+        let stays = |it: &&Machine| !it.is_revoked && !leaks.machines.contains(it);
+        for machine in pilot.cluster().0.machines.iter().filter(stays) {
             let credential = pki::Credential { peer_url: machine.peer_url.clone(), ..own.clone() };
             next.check(&credential, &profile(&config, &credential)?)?;
         }
         Ok(next)
     };
     let next = prepare().map_err(Status::invalid_argument)?;
+    let mut started = state.trusting(next.state.current.clone());
+    started.leaked_recipients.extend(leaks.recipients.clone());
+    check_room_to_rotate(&pilot.cluster().0, &started)?;
+    let notes = leaks.shut_out(pilot).await?;
     directory.add_keys(&next).map_err(Status::internal)?;
-    commit(pilot, state, &state.trusting(next.state.current), |_| Ok(())).await
+    let change = |registry: &mut Registry| {
+        // A lost machine may have a token.
+        registry.tokens.retain(|_| leaks.machines.is_empty());
+        Ok(())
+    };
+    commit(pilot, state, &started, change).await.map(|()| notes)
+}
+
+/// Waits for the members to follow the present step, and fails if too few voters have.
+async fn await_quorum(pilot: &Pilot, state: &CaState) -> Result<MemberReports, Status> {
+    let reports = await_members(pilot, state).await;
+    let is_ready = |member: &Member, report: &MemberReport| delay(state, member, report).is_none();
+    let why = "too few voters are ready, so this would cost the quorum; see `etcdctl ca status`";
+    member_reports::has_majority(&reports, is_ready).then_some(reports).ok_or(Status::aborted(why))
 }
 
 async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
-    let reports = await_members(pilot, state).await;
-    if !member_reports::has_majority(&reports, |member, report| {
-        delay(state, member, report).is_none()
-    }) {
-        let why =
-            "too few voters are ready, so this would cost the quorum; see `etcdctl ca status`";
-        return Err(Status::aborted(why));
-    }
+    let reports = await_quorum(pilot, state).await?;
     let blocking = described(pilot, state, &reports)?.dependents.into_iter().filter(|it| it.blocks);
     let lines = String::from_iter(
         blocking.take(10).map(|it| format!("\n  {} {:?}: {}", it.kind, it.name, it.reason)),
@@ -131,6 +173,15 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
         let why = "this retires your new CA for good, with all its certificates; add --force";
         return Err(Status::aborted(why));
     }
+    // After an undone reissue, a member may still have certificates from the new CAs.
+    let reports = await_members(pilot, state).await;
+    let late = Vec::from_iter(
+        reports.iter().filter(|it| it.1.as_ref().is_ok_and(|it| it.uses_newest_cas)),
+    );
+    if let Some((member, _)) = late.iter().find(|(it, _)| !it.is_learner || !request.force) {
+        let why = "still has certificates from the new CAs; see its log, and repeat this command";
+        return Err(Status::aborted(format!("member {} {why}", label(member))));
+    }
     let new_id = signer_id(state)?;
     let change = |registry: &mut Registry| {
         if let Some(moved) =
@@ -142,7 +193,8 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
         expire(registry, |ca| ca == new_id);
         Ok(())
     };
-    commit(pilot, state, &state.concluded(state.spared_keys.clone()), change).await
+    commit(pilot, state, &state.concluded(&state.spared_keys | &spared_keys(&reports)), change)
+        .await
 }
 
 async fn commit(
@@ -167,7 +219,7 @@ async fn commit(
 /// Ends the user certificates of a retired CA. Unlike revoked ones, they can be renewed.
 fn expire(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
     // The replaced ones would take the room of later renewals.
-    let in_use = BTreeSet::from_iter(registry.certificates_in_use().map(|it| it.serial.clone()));
+    let in_use = serials_in_use(registry);
     registry.certificates.retain(|it| {
         it.is_revoked || it.is_unconfirmed || !is_retired(&it.ca) || in_use.contains(&it.serial)
     });
@@ -201,6 +253,8 @@ fn delay(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'st
         Some("lacks the new keys; if no voter has them, run `etcdctl ca abort`")
     } else if state.phase == RotationPhase::Reissuing && !report.uses_newest_cas {
         Some("has not renewed its certificates; see its log")
+    } else if state.phase == RotationPhase::Trusting && report.uses_newest_cas {
+        Some("has not returned to the old certificates; see its log")
     } else {
         None
     }
@@ -218,7 +272,7 @@ fn described(
     reports: &MemberReports,
 ) -> Result<CaStatusResponse, Status> {
     let (registry, members) = pilot.cluster();
-    let (is_last, mut dependents) = (state.phase == RotationPhase::Reissuing, Vec::new());
+    let mut dependents = Vec::new();
     let mut add = |kind: &str, name: &str, reason: &str, blocks: bool| {
         let [kind, name, reason] = [kind, name, reason].map(str::to_owned);
         dependents.push(message!(CaDependent {
@@ -247,18 +301,36 @@ fn described(
             add("user", &user.user, &format!("renew or revoke certificate {}", user.serial), true);
         }
     }
-    for (member, report) in reports {
-        // A machine's `root.pem` only changes when the machine reissues.
-        let clients = report.iter().flat_map(|report| &report.clients);
-        for client in clients.filter(|it| it.is_old && (is_last || !it.is_machine)) {
-            let why = format!("uses old certificate {} at {}", client.serial, label(member));
-            let user = if client.user.is_empty() { "(no common name)" } else { &client.user };
-            add("connection", user, &why, true);
-        }
-    }
+    dependents.extend(connections(state, reports));
     Ok(message!(CaStatusResponse {
         phase: json(&state.phase).replace('"', ""),
         authority_pem: state.client_bundle(),
-        dependents: dependents
+        dependents: dependents,
+        handles_leaks: true,
+        recipients: leaks::recipients(reports).into_iter().collect()
     }))
+}
+
+/// The open connections that use an old certificate, or that have only seen one.
+fn connections(state: &CaState, reports: &MemberReports) -> Vec<CaDependent> {
+    let (is_last, mut found) = (state.phase == RotationPhase::Reissuing, Vec::new());
+    for (member, report) in
+        reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)))
+    {
+        // A machine's `root.pem` only changes when the machine reissues.
+        let old = report.clients.iter().filter(|it| it.is_old && (is_last || !it.is_machine));
+        let old = old.map(|it| (&it.user, format!("uses old certificate {}", it.serial), true));
+        // A client checks the server's certificate only when it connects.
+        let earlier = report.earlier_clients.iter().filter(|_| is_last);
+        let earlier = earlier.map(|user| (user, "has not tried the new CA".to_owned(), false));
+        for (user, why, blocks) in old.chain(earlier) {
+            found.push(message!(CaDependent {
+                kind: if blocks { "connection" } else { "unverified" }.to_owned(),
+                name: if user.is_empty() { "(no common name)" } else { user }.to_owned(),
+                reason: format!("{why} at {}", label(member)),
+                blocks: blocks
+            }));
+        }
+    }
+    found
 }

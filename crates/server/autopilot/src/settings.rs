@@ -15,7 +15,7 @@ use tonic::Status;
 use tracing::info;
 
 use crate::exchange::json;
-use crate::member_reports::{self, label};
+use crate::member_reports::{self, MemberReports, label};
 use crate::pilot::Pilot;
 
 /// A retention has no meaning without its mode, so both are stored together.
@@ -23,6 +23,13 @@ const COMPACTION: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retentio
 
 /// The limit for all values. They must fit into a request between members.
 const BYTES_MAX: usize = 5_000;
+
+/// A change of the shared settings that no member objects to.
+pub(crate) struct Proposal {
+    pub(crate) present: Variables,
+    pub(crate) next: Variables,
+    pub(crate) reports: MemberReports,
+}
 
 /// Stores the shared settings. `base` is the configuration of any member.
 ///
@@ -85,7 +92,8 @@ pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
     })
 }
 
-pub(crate) async fn set(pilot: &Pilot, request: &ConfigSetRequest) -> Result<(), Status> {
+/// Checks a change with all members that respond.
+pub(crate) async fn propose(pilot: &Pilot, request: &ConfigSetRequest) -> Result<Proposal, Status> {
     // Any cluster can drop the settings that came with a snapshot.
     if pilot.machine_dir().is_err() && !request.set.is_empty() {
         let why = "only a cluster from `etcdd init` stores settings; change each member's flags";
@@ -95,17 +103,23 @@ pub(crate) async fn set(pilot: &Pilot, request: &ConfigSetRequest) -> Result<(),
     let present = pilot.cluster().0.settings.clone();
     let next = edited(&pilot.config, &present, request).map_err(Status::invalid_argument)?;
     let drops_any = present.keys().any(|name| !next.contains_key(name));
-    for (member, report) in member_reports::all(pilot, Some(&next)).await {
-        let why = match report.map(|report| report.objection) {
+    let reports = member_reports::all(pilot, Some(&next)).await;
+    for (member, report) in &reports {
+        let why = match report.as_ref().map(|report| report.objection.clone()) {
             Ok(Some(objection)) => objection,
             Err(why) if drops_any => format!("{why}; its own flags are unknown, so set a value"),
             _ => continue,
         };
         return Err(Status::invalid_argument(format!(
             "nothing was changed: member {}: {why}",
-            label(&member)
+            label(member)
         )));
     }
+    Ok(Proposal { present, next, reports })
+}
+
+pub(crate) async fn set(pilot: &Pilot, request: &ConfigSetRequest) -> Result<(), Status> {
+    let Proposal { present, next, .. } = propose(pilot, request).await?;
     let stored = pilot.change(|registry, _| {
         if registry.settings != present {
             return Err(Status::aborted("the settings were changed meanwhile; try again"));

@@ -1,24 +1,24 @@
-//! Issues, renews and revokes the certificates of users.
+//! Issues and renews the certificates of users.
 
-use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pki::{Authority, CaState, Purpose, Subject, bundle};
+use prost::Message;
 use proto::autopilotpb::{CertIssueRequest, CertIssueResponse, Certificate, Registry};
 use proto::message;
 use tls::ParsedCertificate;
 use tonic::Status;
 use tracing::info;
 
+use crate::exchange::json;
 use crate::expiry::unix_seconds;
-use crate::member_reports;
 use crate::pilot::{Pilot, check_room, from_now, life};
 
 /// The longest common name that X.509 allows.
 const USER_BYTES_MAX: usize = 64;
 
-/// The lengths of random serial numbers, by RFC 5280. A shorter text is taken for a user's name.
-const SERIAL_DIGITS: RangeInclusive<usize> = 14..=40;
+/// Renewals may fill the registry up to here during a rotation. The rest remains for revocations.
+const ROTATING_BYTES_MAX: usize = Registry::BYTES_MAX * 15 / 16;
 
 pub(crate) async fn issue(
     pilot: &Pilot,
@@ -35,7 +35,7 @@ pub(crate) async fn issue(
     if request.is_anonymous {
         pilot.require_upgrade().await?;
     }
-    let serial = &pki::serial_of(&pki::new_secret());
+    let serial = &pki::new_user_serial();
     let purpose = if request.is_anonymous { Purpose::Anonymous } else { Purpose::Client };
     let subject = Subject { name, hosts: &[], purpose, serial, life };
     let former = bundle::parse(&request.former_pem).into_iter().next();
@@ -67,15 +67,19 @@ pub(crate) async fn issue(
             user: name.clone(),
             expires: from_now(life),
             life_seconds: request.life_seconds,
-            ca: ca,
+            ca: ca.clone(),
             replaces: former.as_ref().map(ParsedCertificate::serial).unwrap_or_default(),
             is_anonymous: request.is_anonymous,
             is_unconfirmed: request.is_renewal
         }));
         registry.certificates.extend(response.certificate.clone());
-        check_room(registry).map(|()| response)
+        make_room(registry, &ca).map(|()| response)
     });
-    let response = issued.await?;
+    let mut response = issued.await?;
+    let ca_expires = chain_expiry(pilot.ca_state()?.newest());
+    if response.certificate.as_ref().is_some_and(|it| ca_expires < it.expires) {
+        response.ca_expires = ca_expires;
+    }
     if !response.certificate_pem.is_empty() {
         info!("user-name" = name, "serial" = serial, "issued a certificate");
     }
@@ -94,52 +98,64 @@ async fn confirm(pilot: &Pilot, serial: &str) -> Result<CertIssueResponse, Statu
     confirmed.await
 }
 
-/// Revokes the certificates with this user or serial number, and returns how many there are.
-pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<usize, Status> {
-    let serial = name.replace([':', ' '], "").trim_start_matches("00").to_ascii_lowercase();
-    let is_named = |number: &str, user: &str| number == serial || !name.is_empty() && user == name;
-    // A connection outlives its certificate, and also the record of it.
-    let reports = if pilot.machine_dir().is_ok() {
-        member_reports::all(pilot, None).await
-    } else {
-        Vec::new()
+/// When the CAs of the listed certificates expire, for those that would last longer themselves.
+pub(crate) fn ca_expiries(registry: &Registry, state: &CaState) -> BTreeMap<String, i64> {
+    let [current, newest] = [&state.current, state.newest()].map(chain_expiry);
+    let new_id = signer_id(state).ok();
+    let expiry = |it: &Certificate| {
+        let end = if new_id.as_ref() == Some(&it.ca) { newest } else { current };
+        (end < it.expires && !it.is_revoked).then(|| (it.serial.clone(), end))
     };
-    let clients = reports.into_iter().flat_map(|(_, report)| report).flat_map(|it| it.clients);
-    let connected = clients.filter(|it| !it.is_machine && is_named(&it.serial, &it.user));
-    let mut unlisted = Vec::from_iter(connected.map(|client| {
-        message!(Certificate {
-            serial: client.serial,
-            user: client.user,
-            expires: client.expires.max(from_now(Duration::ZERO))
-        })
-    }));
-    let is_serial = SERIAL_DIGITS.contains(&serial.len())
-        && serial.chars().all(|it| it.is_ascii_hexdigit())
-        && pilot.cluster().0.certificates.iter().all(|it| it.user != name);
-    let is_longer = |it: &Certificate| it.serial != serial && it.serial.contains(&serial);
-    if is_serial && pilot.cluster().0.certificates.iter().any(is_longer) {
-        return Err(Status::invalid_argument("this is only a part of a listed serial number"));
+    registry.certificates.iter().filter_map(expiry).collect()
+}
+
+/// Fails unless each certificate in use can be renewed during the rotation that has this state.
+pub(crate) fn check_room_to_rotate(registry: &Registry, state: &CaState) -> Result<(), Status> {
+    let (ca, in_use) = (signer_id(state)?, serials_in_use(registry));
+    let mut renewed = registry.clone();
+    renewed.ca_state = json(state);
+    for old in registry.certificates.iter().filter(|it| in_use.contains(&it.serial)) {
+        let (serial, replaces) = (pki::new_user_serial(), old.serial.clone());
+        let mut new = old.clone();
+        (new.serial, new.replaces, new.ca) = (serial, replaces, ca.clone());
+        renewed.certificates.push(new);
     }
-    if is_serial && pilot.handle.can_revoke_unlisted() {
-        unlisted.push(message!(Certificate {
-            serial: serial.clone(),
-            expires: from_now(pki::LIFE_MAX)
-        }));
-    } else {
-        pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)?;
+    make_room(&mut renewed, &ca).map_err(|_| {
+        Status::aborted(format!(
+            "the registry has no room to renew {} certificates; delete unused tokens or names, or \
+             wait until certificates expire",
+            in_use.len()
+        ))
+    })
+}
+
+/// Checks the size after a certificate was added. A rotation renews all of them at once, so it
+/// may use a part of the reserve, and drops the records that it has replaced.
+fn make_room(registry: &mut Registry, new_id: &str) -> Result<(), Status> {
+    if new_id.is_empty() || check_room(registry).is_ok() {
+        return check_room(registry);
     }
-    let revoked = pilot.change(|registry, _| {
-        for certificate in &unlisted {
-            if registry.certificates.iter().all(|it| it.serial != certificate.serial) {
-                registry.certificates.push(certificate.clone());
-            }
-        }
-        let all = registry.certificates.iter_mut();
-        let mut named = Vec::from_iter(all.filter(|it| is_named(&it.serial, &it.user)));
-        named.iter_mut().for_each(|certificate| certificate.is_revoked = true);
-        Ok(named.len())
-    });
-    revoked.await
+    let in_use = serials_in_use(registry);
+    // Without its record, a certificate is still revoked with its user, if it names one.
+    let is_needed = |it: &Certificate| {
+        it.is_revoked || it.is_unconfirmed || it.is_anonymous || in_use.contains(&it.serial)
+    };
+    registry.certificates.retain(|it| it.ca == new_id || is_needed(it));
+    let listed = BTreeSet::from_iter(registry.certificates.iter().map(|it| it.serial.clone()));
+    for certificate in registry.certificates.iter_mut().filter(|it| !listed.contains(&it.replaces))
+    {
+        certificate.replaces.clear();
+    }
+    if registry.encoded_len() <= ROTATING_BYTES_MAX { Ok(()) } else { check_room(registry) }
+}
+
+pub(crate) fn serials_in_use(registry: &Registry) -> BTreeSet<String> {
+    registry.certificates_in_use().map(|it| it.serial.clone()).collect()
+}
+
+/// When the client CA or one of its issuers expires.
+fn chain_expiry([chain, _]: &pki::CaPair) -> i64 {
+    bundle::parse(chain).iter().map(|ca| unix_seconds(ca.validity()[1])).min().unwrap_or(i64::MAX)
 }
 
 /// The value of [`Certificate::ca`] for the certificates that are issued at present.
@@ -157,14 +173,13 @@ fn renewable(
     former: &ParsedCertificate,
     user: &str,
 ) -> Result<Certificate, Status> {
-    let (serial, name, [start, end]) =
-        (former.serial(), former.names().common_name, former.validity());
+    let (serial, name) = (former.serial(), former.names().common_name);
     let is_from = |[chain, _]: &pki::CaPair| former.verify(&bundle::parse(chain), None).is_ok();
     let why = match registry.certificates.iter().find(|it| it.serial == serial) {
         Some(listed) if listed.is_revoked => "is revoked",
         Some(listed) if listed.user != user => "belongs to another user",
         Some(listed) => return Ok(listed.clone()),
-        None if registry.revoked_users.get(user) >= Some(&unix_seconds(start + pki::BACKDATED)) => {
+        None if registry.revoked_users.get(user) >= Some(&unix_seconds(pki::issued_at(former))) => {
             "is revoked"
         }
         None if !["", user].contains(&&*name) || !state.trusted().any(is_from) => {
@@ -174,7 +189,7 @@ fn renewable(
             let listed = message!(Certificate {
                 serial: serial,
                 user: user.to_owned(),
-                expires: unix_seconds(end),
+                expires: unix_seconds(former.validity()[1]),
                 life_seconds: pki::life_of(former).as_secs().cast_signed(),
                 ca: if is_from(state.newest()) { signer_id(state)? } else { String::new() },
                 is_anonymous: name.is_empty()

@@ -52,7 +52,7 @@ impl AutopilotTasks {
         let pilot =
             Pilot::new(handle, config).with_listeners(Listeners { clients, metrics, peers });
         let mut tasks = JoinSet::new();
-        tasks.spawn(certificates::follow_revocations(pilot.clone()));
+        tasks.spawn(autopilot::listener_rules::follow(pilot.clone()));
         #[cfg(feature = "backups")]
         let schedule = CurrentSchedule::new(&pilot);
         #[cfg(feature = "backups")]
@@ -84,7 +84,7 @@ impl AutopilotTasks {
     #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "only backups call it"))]
     pub(crate) fn joined(&mut self, handle: &Handle, plan: &Arc<Plan>, api: &Api) {
         handle.note_changes();
-        certificates::revoke(&self.pilot);
+        autopilot::listener_rules::apply(&self.pilot);
         self.tasks.spawn(autopilot::end_own_drain(self.pilot.clone()));
         #[cfg(feature = "backups")]
         self.tasks.spawn(self.schedule.clone().run(self.pilot.clone(), api.services_as_root()));

@@ -31,6 +31,8 @@ const RPCS: &str = "
     autopilot.v1.Ca/Status                   raA    ra
     autopilot.v1.Config/Get                  raA    ra
     autopilot.v1.Config/Set                  raA    ra
+    autopilot.v1.ConfigPreview/Get           raA    ra
+    autopilot.v1.Revocation/Revoke           raA    ra
     history.v1.History/CachedHash            raA    raun
     history.v1.History/Times                 raunAU raun
     inspect.v1.Inspect/Top                   raA    raun
@@ -51,10 +53,11 @@ const FOR_PEERS: [&str; 4] =
     ["GET /autopilot", "PUT /autopilot/members", "PUT /autopilot/report", "GET /timeline"];
 
 /// The endpoints for guests, and what they tell one that has no valid secret.
-const FOR_GUESTS: [(&str, &str, &str); 3] = [
+const FOR_GUESTS: [(&str, &str, &str); 4] = [
     ("GET /authority", "", "BEGIN CERTIFICATE"),
     ("PUT /certificates", r#"{WHO, "keys": [[], [], []], "replaces": true}"#, "does not know"),
     ("PUT /address", r#"[{WHO}, "commit"]"#, "does not know"),
+    ("PUT /reachability", r#"{"secret": "x", "name": "a", "peer_url": ""}"#, "does not know"),
 ];
 
 const STRANGER: &str =

@@ -217,7 +217,8 @@ fn a_certificate_from_a_second_ca_is_revoked_by_its_serial_number_or_its_user() 
     });
     for (identity, name) in [(&one, one.serial()), (&other, "user".to_owned())] {
         assert!(identity.can_put(&a));
-        a.etcdctl().run(&["cert", "revoke", &name]);
+        // Only the user has a listed certificate.
+        assert_eq!(a.etcdctl().attempt(&["cert", "revoke", &name]).is_ok(), name == "user");
         until("the revocation", || !identity.can_put(&a));
     }
 }

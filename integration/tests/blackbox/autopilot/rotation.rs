@@ -13,9 +13,10 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::identities::{Identity, cert_issue, certify, exchange};
+use super::leaks::StolenDisk;
 use super::{
-    RECIPIENT, check_fails, identity_files, put_and_wait_for_backup, three_machines, wait_for_line,
-    wait_for_roles,
+    RECIPIENT, check_fails, converse, identity_files, put_and_wait_for_backup, remarks,
+    three_machines, wait_for_line, wait_for_roles,
 };
 
 /// What the holder of a machine's present CA key can sign.
@@ -213,7 +214,7 @@ fn a_restore_keeps_removed_machines_out_and_can_revoke_later_certificates() {
 
     assert!([&named, &numbered, &deleted].iter().all(|user| user.can_put(&a)));
     etcdctl.run(&["cert", "revoke", "named"]);
-    etcdctl.run(&["cert", "revoke", &numbered.serial()]);
+    check_fails(&etcdctl, &format!("cert revoke {}", numbered.serial()), "no known certificate");
     for line in
         ["user delete deleted", "user add deleted --no-password", "user grant-role deleted root"]
     {
@@ -277,4 +278,81 @@ fn an_expired_ca_is_replaced_on_one_voter() {
     ]));
     cert_issue(&a, "user", &["--renew"]);
     until("the new CA", || [&a, &b, &c].iter().all(|machine| user.can_put(machine)));
+}
+
+#[test]
+fn a_reissue_is_undone_without_a_failed_request() {
+    let ([a, b, c], _) = three_machines(&[]);
+    let (etcdctl, old_ca) = (a.etcdctl(), fs::read_to_string(a.file("ca.crt")).unwrap());
+    cert_issue(&a, "user", &["--prefix=app/"]);
+    etcdctl.run(&["ca", "start"]);
+    let user = Identity::issue(&a, "user", &["--renew"]);
+    // A Go client reads a renewed certificate, but keeps the CA from its start.
+    let mut stale = user.clone();
+    fs::write(stale.0.trusted.insert(b.folder.path().join("old.crt")), &old_ca).unwrap();
+    without_failures(&[&a, &b, &c], &user, || {
+        let mut held = stale.connect(&b.host, b.port, "http/1.1").unwrap();
+        held.flush().unwrap();
+        assert!(etcdctl.run(&["ca", "reissue"]).contains("cannot know which CAs"));
+        assert!(!stale.can_put(&b));
+        let (has_finished, shown) = converse(&etcdctl, "ca finish", &["n"]);
+        assert!(!has_finished && shown.contains("restart them: {\"user\"}"), "{shown}");
+        assert!(remarks(&etcdctl, "ca abort").contains("return to the old CAs"));
+        assert!([&a, &b, &c].iter().all(|it| stale.can_put(it) && user.can_put(it)));
+    });
+    check_fails(&etcdctl, "ca abort", "has a certificate from the new CA");
+    etcdctl.run(&["ca", "abort", "--force"]);
+    assert!(Identity::issue(&a, "user", &["--renew"]).can_put(&c));
+    assert_eq!(fs::read_to_string(c.file("ca.crt")).unwrap(), old_ca);
+}
+
+#[test]
+fn a_rotation_renews_all_certificates_of_a_full_registry() {
+    let mut a = Machine::new("a");
+    a.init(&["--voters=1"]);
+    let etcdctl = a.etcdctl();
+    // Long names take the room of about 2,500 further certificates.
+    let names = ["x", "y"].map(|it| format!("--members=a,{}", it.repeat(92_000)));
+    etcdctl.run(&["autopilot", "set", &names[0], &names[1]]);
+    let directory = format!("--dir={}", a.folder.path().display());
+    let users = (0..).map(|number| format!("{number:064}"));
+    let is_issued = |user: &String| etcdctl.attempt(&["cert", "issue", user, &directory]).is_ok();
+    let users = Vec::from_iter(users.take_while(is_issued));
+    assert!(users.len() > 50, "{}", users.len());
+    check_fails(&etcdctl, &format!("cert issue {:064} {directory}", 9_999), "too many");
+    etcdctl.run(&["ca", "start"]);
+    users.iter().for_each(|user| assert_eq!(cert_issue(&a, user, &["--renew"])["changed"], true));
+    for step in ["reissue", "finish"] {
+        etcdctl.run(&["ca", step]);
+    }
+}
+
+#[test]
+fn a_cluster_of_release_0_1_4_keeps_its_clients_and_then_locks_out_an_old_disk() {
+    let mut machines = ["a", "b", "c"].map(Machine::new);
+    machines.iter_mut().for_each(|it| it.program = Server::of_release(Release::V0_1_4).path);
+    let token = machines[0].init(&[]);
+    machines[1..].iter_mut().for_each(|it| _ = it.spawn(&["join", &token]));
+    let etcdctl = machines[0].etcdctl();
+    wait_for_roles(&etcdctl, "a b c", "");
+    let old_disk = StolenDisk::of(&machines[2]);
+    assert!(remarks(&etcdctl, "ca start").contains("--nothing-leaked"));
+    for step in ["reissue", "finish"] {
+        etcdctl.run(&["ca", step]);
+    }
+    cert_issue(&machines[0], "user", &["--prefix=app/"]);
+    assert!(remarks(&etcdctl, "cert revoke user").contains("older release"));
+    let user = Identity::issue(&machines[0], "user", &[]);
+    for at in 0..3 {
+        let [mut upgraded, one, other] = machines;
+        without_failures(&[&one, &other], &user, || {
+            upgraded.program.clone_from(&Server::under_test().path);
+            upgraded.stop().spawn(&["join"]).wait_for(READY_LINE);
+        });
+        assert!(user.can_put(&upgraded), "{at}");
+        machines = [one, other, upgraded];
+    }
+    eventually(PATIENCE, "the upgrade", || etcdctl.attempt(&["upgrade", "finish"]));
+    assert!(machines.iter().all(|it| user.can_put(it) && !old_disk.gets_certificates(it)));
+    assert!(StolenDisk::of(&machines[2]).gets_certificates(&machines[0]));
 }

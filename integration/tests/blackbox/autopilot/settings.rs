@@ -9,7 +9,8 @@ use tempfile::TempDir;
 
 use super::identities::Identity;
 use super::{
-    RECIPIENT, append_setting, check_fails, identity_files, put_and_wait_for_backup, wait_for_line,
+    RECIPIENT, append_setting, check_fails, converse, identity_files, put_and_wait_for_backup,
+    remarks, wait_for_line,
 };
 use crate::disk_full::Disk;
 
@@ -145,4 +146,46 @@ fn a_backup_that_does_not_fit_on_the_data_disk_uses_the_spill_directory() {
     append_setting(&a, &format!("ETCD_BACKUP_SPILL_DIR={}", a.folder.path().display()));
     a.spawn(&["init"]).wait_for(READY_LINE);
     put_and_wait_for_backup(&etcdctl, "last", target);
+}
+
+#[test]
+fn a_setting_that_destroys_or_exposes_something_says_so_first() {
+    let ([mut a, mut b], folders) =
+        (["a", "b"].map(Machine::new), [(); 2].map(|()| TempDir::new().unwrap()));
+    let [target, other] = folders.each_ref().map(|it| it.path().to_str().unwrap());
+    let token =
+        a.init(&["--voters=1", "--", "--backup-target", target, "--backup-encrypt-to", RECIPIENT]);
+    b.spawn(&["join", &token, "--tls-san=b.example"]).wait_for(READY_LINE);
+    let etcdctl = a.etcdctl();
+    let (has_changed, shown) = converse(&etcdctl, "config set tls-san=lb.example", &[""]);
+    assert!(
+        !has_changed && shown.contains("on b, the server certificate drops b.example"),
+        "{shown}"
+    );
+    assert!(converse(&etcdctl, "config set tls-san=lb.example", &["y"]).0);
+    for (change, warning) in [
+        ("unset tls-san", "drops lb.example"),
+        ("set tls-san=", "drops b.example"),
+        ("set auto-compaction-retention=1m", "1m0s of history instead of 1h0m0s"),
+        ("set quota-backend-bytes=9000000", "quota of 9000000 bytes"),
+        ("set backup-keep-for=1h", "kept for 1h0m0s instead of 168h0m0s"),
+    ] {
+        let said = remarks(&etcdctl, &format!("config {change}"));
+        assert!(said.contains(warning), "{change}: {said}");
+    }
+    assert_eq!(remarks(&etcdctl, "config set backup-keep-for=2h backup-interval=1s"), "");
+
+    for key in ["one", "two", "three"] {
+        put_and_wait_for_backup(&etcdctl, key, target);
+    }
+    let plain = format!("config set backup-encrypt-to= backup-target={other}");
+    for (line, why) in
+        [("config set backup-keep-for=1s", "): from backup 1 of"), (&plain, "not encrypted")]
+    {
+        let before = etcdctl.run(&["config", "get"]);
+        check_fails(&etcdctl, line, why);
+        assert_eq!(etcdctl.run(&["config", "get"]), before);
+        assert!(remarks(&etcdctl, &format!("{line} --yes")).contains(why));
+    }
+    assert!(remarks(&etcdctl, "config set backup-target=").contains("backups stop"));
 }

@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, PATIENCE, Process, eventually, succeed};
+use integration::{Machine, PATIENCE, Process, Server, eventually, succeed};
 
-use super::{check_fails, three_machines, wait_for_roles};
+use super::{check_fails, in_terminal, three_machines, wait_for_roles};
 
 #[test]
 fn a_machine_moves_with_its_member_and_another_one_replaces_it() {
@@ -66,13 +66,7 @@ fn the_former_id_of_a_machine_that_has_returned_is_not_found() {
 #[test]
 fn in_a_terminal_the_log_goes_to_a_file() {
     let a = Machine::new("a");
-    let init = a.command(&["init"]);
-    let words = [init.get_program()].into_iter().chain(init.get_args());
-    let line = String::from_iter(words.map(|word| format!(" '{}'", word.display())));
-    let terminal = Process::spawn(
-        Command::new("script").args(["-qc", &format!("exec{line}"), "/dev/null"]),
-        None,
-    );
+    let terminal = in_terminal(&a.command(&["init"]));
     terminal.wait_for_line("etcdd.log", PATIENCE).unwrap();
     until("the log", || fs::read_to_string(a.file("etcdd.log")).unwrap().contains(READY_LINE));
     assert!(terminal.lines().len() < 10, "{}", terminal.tail(20));
@@ -100,4 +94,50 @@ fn an_init_that_failed_late_does_not_bootstrap_again_after_its_member_has_served
     until("a leader", || a.file("data/member/lineage.json").exists());
     fs::remove_dir_all(a.stop().file("data")).unwrap();
     a.spawn(&["init"]).wait_for("restore a backup");
+}
+
+#[test]
+fn all_machines_get_new_addresses() {
+    let ([mut a, mut b, mut c], _) = three_machines(&[]);
+    a.etcdctl().run(&["put", "key", "precious"]);
+    [&mut a, &mut b, &mut c].into_iter().for_each(|it| _ = it.stop().change_address());
+    succeed(&mut a.command(&["move", "--force", "--start=false"]));
+    a.spawn(&["join", "--", "--force-new-cluster"]).wait_for(READY_LINE);
+    let token = a.etcdctl().run(&["token", "create"]);
+    b.spawn(&["move", "--timeout=0s"]).wait_for("use `etcdd join` with a token");
+    for machine in [&mut b, &mut c] {
+        fs::remove_dir_all(machine.file("data")).unwrap();
+        machine.spawn(&["join", &token]).wait_for("has moved to");
+    }
+    wait_for_roles(&a.etcdctl(), "a b c", "");
+    assert_eq!(c.etcdctl().run(&["get", "key"]), "key\nprecious\n");
+}
+
+/// The rules of the network namespace only stop the member, which runs as another user.
+#[test]
+fn a_move_to_a_port_that_a_firewall_blocks_changes_nothing() {
+    let script = r#"
+        ip link set lo up && ip rule add pref 9 lookup local && ip rule delete pref 0
+        cp "$0" etcdd && chmod 777 .
+        setpriv --reuid 65534 ./etcdd init --dir a --address 127.0.0.1 --voters 1 --token-file t &
+        ./etcdd join --dir b --name b --address 127.0.0.2 --token-file t --timeout 9m --start=false
+        cp b/credential.json before
+        for port in 3380 3379; do
+            ip rule add pref 1 uidrange 65534-65534 dport $port prohibit
+            ./etcdd move --dir b --port 3379 --start=false && exit 1
+            cmp b/credential.json before && ip rule delete pref 1
+        done
+        ./etcdd move --dir b --port 3379 --start=false
+    "#;
+    let folder = tempfile::tempdir().unwrap();
+    let mut shell = Command::new("unshare");
+    shell
+        .args(["--net", "--pid", "--kill-child", "sh", "-ec", script])
+        .arg(&Server::under_test().path);
+    let ran = harness::output(shell.current_dir(&folder), "", PATIENCE);
+    let [said, errors] = [&ran.stdout, &ran.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(ran.status.success() && said.contains("has moved to"), "{errors}");
+    for port in [3380, 3379] {
+        assert!(errors.contains(&format!("cannot reach 127.0.0.2 at port {port}")), "{errors}");
+    }
 }

@@ -3,7 +3,6 @@
 mod output;
 mod planning;
 
-use std::io::stdin;
 use std::num::NonZero;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{self, Path, PathBuf};
@@ -22,6 +21,7 @@ use crate::commands::times;
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType};
 use crate::offline;
+use crate::prompt;
 
 pub(crate) const COMMAND: Command<Call> = Command::new(
     "rollback",
@@ -186,19 +186,11 @@ fn conclude(
 }
 
 fn confirm(call: &Call) -> Result<(), Failure> {
-    if call.flags.bool("yes") {
+    let question = format!("Change these keys at {}?", call.settings()?.source_name());
+    if call.flags.bool("yes") || prompt::confirm(&question)? {
         return Ok(());
     }
-    eprint!("Change these keys at {}? [y/N] ", call.settings()?.source_name());
-    let mut reply = String::new();
-    stdin().read_line(&mut reply)?;
-    match reply.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::new(
-            Exit::Error,
-            "not confirmed, so no key was changed; in a script, pass --yes",
-        )),
-    }
+    Err(Failure::new(Exit::Error, "not confirmed, so no key was changed; in a script, pass --yes"))
 }
 
 /// Saves the plan, by default under an unused name in the current directory.

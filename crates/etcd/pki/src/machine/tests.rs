@@ -4,6 +4,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::authority::Authority;
+use crate::ca_state::CaState;
 use crate::keyring::Authorities;
 use crate::token::{hash, serial_of, serial_prefix};
 
@@ -60,7 +61,7 @@ fn a_rotation_drops_the_old_cas_and_keys_and_keeps_an_added_ca() {
     let ((_folder, machine), next) = (voter(), new_keyring());
     let (old, added) =
         (machine.keyring().unwrap(), Authority::generate("added").unwrap().certificate);
-    machine.set("ca.crt", Some(&(added.clone() + &machine.text("ca.crt")))).unwrap();
+    machine.set("ca.crt", Some(&(added.clone() + &machine.text("ca.crt").unwrap()))).unwrap();
     machine.renew(&machine.keyring().unwrap(), &profile()).unwrap();
 
     let trusting = old.state.trusting(next.state.current.clone());
@@ -73,7 +74,7 @@ fn a_rotation_drops_the_old_cas_and_keys_and_keeps_an_added_ca() {
 
     assert!(!machine.advance(&trusting).unwrap() && machine.renew(&old, &profile()).is_err());
     assert!(!machine.advance(&CaState { version: 9, ..new_keyring().state }).unwrap());
-    assert_eq!(machine.text("ca.crt"), next.state.current[0].clone() + &added);
+    assert_eq!(machine.text("ca.crt").unwrap(), next.state.current[0].clone() + &added);
     assert_eq!(machine.keyring().unwrap().keys, next.keys);
 }
 
@@ -84,4 +85,42 @@ fn a_replacement_must_not_depend_on_the_ca_that_it_retires() {
     next.certificate += &keyring.state.current[0];
     state.current[0] = next.certificate;
     assert!(state.check_not_retired().unwrap_err().to_string().contains("retired"));
+}
+
+#[test]
+fn derived_files_are_regenerated_and_a_damaged_one_is_kept() {
+    let (_folder, machine) = voter();
+    assert_eq!(machine.regenerate().unwrap(), [""; 0]);
+    for name in ["ca.crt", "peer-ca.crt", "ca.json"] {
+        let intact = machine.text(name).unwrap();
+        for damage in [None, Some(""), Some(&intact[..intact.len() / 2])] {
+            machine.set(name, damage).unwrap();
+            assert_eq!(machine.regenerate().unwrap(), [name]);
+            assert_eq!(machine.text(name).unwrap(), intact);
+        }
+    }
+    assert!(machine.text("ca.crt.damaged").unwrap().starts_with("-----BEGIN"));
+    machine.set("peer.pem", Some(&bundle::first(&machine.text("peer.pem").unwrap()))).unwrap();
+    assert_eq!(machine.renewal_reason(&profile(), SystemTime::now()), Some("one is damaged"));
+}
+
+#[test]
+fn a_proof_needs_the_machine_its_key_and_a_trusted_ca() {
+    let (_folder, machine) = voter();
+    let (own, state) = (machine.credential().unwrap(), machine.ca_state().unwrap());
+    let (proofs, other) = (machine.proofs(&own), Credential { secret: "t".into(), ..own.clone() });
+    assert!(proofs.len() == 2 && proofs.iter().all(|it| it.is_valid(&own, &state)));
+    assert!(!proofs[0].is_valid(&own, &new_keyring().state));
+    assert!(!machine.proofs(&other)[0].is_valid(&other, &state));
+    let [mut forged, signed] = [0, 1].map(|at| serde_json::to_value(&proofs[at]).unwrap());
+    forged["signature"] = signed["signature"].clone();
+    assert!(!serde_json::from_value::<KeyProof>(forged).unwrap().is_valid(&own, &state));
+}
+
+#[test]
+fn a_backup_gets_no_keys_of_a_rotation_that_is_not_recorded() {
+    let (_folder, machine) = voter();
+    let before = machine.keyring().unwrap().keys;
+    machine.add_keys(&new_keyring()).unwrap();
+    assert_eq!(machine.keyring().unwrap().without_pending_keys().keys, before);
 }

@@ -5,7 +5,6 @@ use std::mem;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use identity::Password;
-use proto::ApplyRule;
 use proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
@@ -18,6 +17,7 @@ use proto::etcdserverpb::{
     AuthUserListRequest, AuthUserListResponse, AuthUserRevokeRoleRequest,
     AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse,
 };
+use proto::{ApplyRule, Reason};
 use services::Caller;
 use state::auth::{self, Auth};
 use state::{Command, Verdict};
@@ -143,9 +143,14 @@ impl Users {
         request: AuthUserDeleteRequest,
     ) -> Result<AuthUserDeleteResponse, Status> {
         let name = request.name.clone();
-        self.manage(caller, Command { auth_user_delete: Some(request), ..Command::default() })
-            .await?;
-        self.shared.handle.revoke_unlisted(&name).await.map_err(error::of_host)?;
+        let command = Command { auth_user_delete: Some(request), ..Command::default() };
+        let deleted = self.manage(caller, command).await;
+        // An earlier attempt may have failed between the two steps.
+        if deleted.as_ref().err().is_none_or(|it| Reason::of(it.message()) == Reason::UserNotFound)
+        {
+            self.shared.handle.revoke_unlisted(&name).await.map_err(error::of_host)?;
+        }
+        deleted?;
         Ok(AuthUserDeleteResponse { header: Some(self.shared.header()) })
     }
 

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use backup::Manifest;
 use config::BackupConfig;
@@ -100,6 +101,21 @@ pub(crate) async fn check_new_target(pilot: &Pilot, config: BackupConfig) -> Res
         Err(format!("{} {why}", config.target))
     });
     timeout(patience, check).await.map_err(|_| "the backup target does not respond")?
+}
+
+/// The backups in a target that a retention period does not keep.
+pub(crate) async fn older_than(
+    pilot: &Pilot,
+    target: &str,
+    period: Duration,
+) -> Result<Vec<Manifest>, String> {
+    let settings = [("backup-target".to_owned(), target.to_owned())].into();
+    let config = pilot.config.with_live_settings(&settings)?.cluster.autopilot.backups;
+    let config = config.ok_or("the target is empty")?;
+    let listed = apart(async move || Ok(backup::older_than(&open(&config)?, period).await?));
+    timeout(pilot.config.request_timeout(), listed)
+        .await
+        .map_err(|_| "listing them has timed out")?
 }
 
 fn wanted(pilot: &Pilot) -> Option<BackupConfig> {

@@ -267,6 +267,9 @@ impl Schedule {
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
         let text = format!("backup {number} was saved, up to revision {revision}");
         self.pilot.handle.note(&Incident::Backup(text), &kind);
+        if let Some(name) = saved.leaked_recipient {
+            warn!("recipient" = name, "saved a backup without the CAs, because a key has leaked");
+        }
         if let Some(why) = saved.leftover {
             warn!("error" = %why, "failed to remove the files of an interrupted backup");
         }

@@ -1,0 +1,25 @@
+//! The packaged systemd unit.
+
+use std::path::Path;
+use std::process::Command;
+
+use pki::MachineDir;
+
+/// The unit, and the user as which it runs.
+pub(super) const SERVICE: &str = "etcdd";
+
+/// Whether the unit reads this directory.
+pub(super) fn reads(directory: &MachineDir) -> bool {
+    directory.0.as_os_str() == MachineDir::OF_SYSTEM
+}
+
+/// Whether systemd has the unit, and so runs the member of this directory.
+pub(super) fn runs(directory: &MachineDir) -> bool {
+    reads(directory) && Path::new("/run/systemd/system").exists() && systemctl(&["cat"]).is_ok()
+}
+
+pub(super) fn systemctl(arguments: &[&str]) -> Result<(), String> {
+    let ran = Command::new("systemctl").args(arguments).arg(SERVICE).output();
+    let ran = ran.map_err(|error| format!("cannot run systemctl: {error}"))?;
+    ran.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&ran.stderr).into())
+}

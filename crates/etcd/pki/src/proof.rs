@@ -1,0 +1,50 @@
+//! How a machine shows that it has followed a CA rotation.
+//!
+//! A credential never changes, so a copy of an old disk has it too. The key of a certificate from
+//! the new CAs is only on a machine that was present during the rotation.
+
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
+use rcgen::SigningKey;
+use serde::{Deserialize, Serialize};
+
+use crate::authority::{Key, POINT_BYTES};
+use crate::bundle;
+use crate::ca_state::CaState;
+use crate::keyring::Credential;
+use crate::token::{hash, hex, serial_prefix, unhex};
+
+/// A certificate of a machine, and a signature by its key. The certificate may have expired.
+#[derive(Deserialize, Serialize)]
+pub struct KeyProof {
+    certificate: String,
+    signature: String,
+}
+
+impl KeyProof {
+    /// Signs with the certificate and the key in a PEM text; `None` if it lacks one of them.
+    pub(crate) fn new(text: &str, machine: &Credential) -> Option<Self> {
+        let certificate = bundle::parse(text).into_iter().next()?;
+        let signature = Key::of(&certificate, text)?.0.sign(&statement(machine)).ok()?;
+        Some(Self { certificate: bundle::encode([&certificate]), signature: hex(&signature) })
+    }
+
+    /// Whether a trusted CA has issued the certificate to this machine, and the sender has its key.
+    #[must_use]
+    pub fn is_valid(&self, machine: &Credential, state: &CaState) -> bool {
+        let Some(certificate) = bundle::parse(&self.certificate).pop() else { return false };
+        let mut cas = state.trusted().flatten().flat_map(|it| bundle::parse(&bundle::first(it)));
+        let key = unhex(&certificate.public_key()).unwrap_or_default();
+        let point = &key[key.len().saturating_sub(POINT_BYTES)..];
+        let signature = unhex(&self.signature).unwrap_or_default();
+        certificate.serial().starts_with(&serial_prefix(&hash(&machine.secret)))
+            && cas.any(|ca| certificate.is_signed_by(&ca))
+            && UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, point)
+                .verify(&statement(machine), &signature)
+                .is_ok()
+    }
+}
+
+/// No TLS handshake signs a text with this beginning.
+fn statement(machine: &Credential) -> Vec<u8> {
+    format!("etcdd machine {}", machine.secret).into_bytes()
+}

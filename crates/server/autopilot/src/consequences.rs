@@ -1,0 +1,228 @@
+//! What a change of the shared settings would destroy or expose.
+//!
+//! Members can have different flags, so each one's values before and after the change are compared.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use pki::Variables;
+use proto::autopilotpb::ConfigConsequence;
+use proto::message;
+
+use crate::member_reports::label;
+use crate::pilot::Pilot;
+use crate::settings::Proposal;
+
+const KEEP_FOR: &str = "backup-keep-for";
+const RECIPIENTS: &str = "backup-encrypt-to";
+const TARGET: &str = "backup-target";
+
+/// The live settings of one member.
+struct Change<'a> {
+    before: &'a Variables,
+    after: &'a Variables,
+}
+
+pub(crate) async fn of(pilot: &Pilot, proposal: &Proposal) -> Vec<ConfigConsequence> {
+    let (mut members, mut targets) = (BTreeMap::<_, Vec<String>>::new(), BTreeSet::new());
+    let mut found = Vec::new();
+    for (member, report) in &proposal.reports {
+        let Ok(report) = report else {
+            let text =
+                format!("member {} does not respond, so what it loses is unknown", label(member));
+            found.push(message!(ConfigConsequence { text: text }));
+            continue;
+        };
+        let assumed = || report.settings.clone().into_iter().chain(proposal.next.clone()).collect();
+        let after: Variables = report.proposed.clone().unwrap_or_else(assumed);
+        let mut before = report.settings.clone();
+        // A member shows no recipients while its backups are stopped.
+        let stored = proposal.present.get(RECIPIENTS);
+        if stored != proposal.next.get(RECIPIENTS) {
+            before.extend(stored.map(|it| (RECIPIENTS.to_owned(), it.clone())));
+        }
+        let change = Change { before: &before, after: &after };
+        for consequence in change.consequences() {
+            members.entry(consequence).or_default().push(label(member));
+        }
+        targets.extend(change.pruned_target());
+    }
+    let responding = proposal.reports.iter().filter(|(_, report)| report.is_ok()).count();
+    for ((text, is_severe), names) in members {
+        let is_common = names.len() == responding;
+        let text = if is_common { text } else { format!("on {}, {text}", names.join(", ")) };
+        found.push(message!(ConfigConsequence { text: text, is_severe: is_severe }));
+    }
+    for (target, keep_for) in targets {
+        let text = deleted_backups(pilot, &target, keep_for).await;
+        found.extend(text.map(|text| message!(ConfigConsequence { text: text, is_severe: true })));
+    }
+    found
+}
+
+impl Change<'_> {
+    /// Each text, and whether it is severe.
+    fn consequences(&self) -> Vec<(String, bool)> {
+        let others = [
+            self.history(),
+            self.quota(),
+            self.names(),
+            self.retention(),
+            self.dropped_recipients(),
+        ];
+        let others = others.into_iter().flatten().map(|text| (text, false));
+        others.chain(self.end_of_encryption().map(|text| (text, true))).collect()
+    }
+
+    fn values(&self, name: &str) -> [&str; 2] {
+        [self.before, self.after].map(|values| values.get(name).map_or("", String::as_str))
+    }
+
+    /// The items that a list loses.
+    fn dropped(&self, name: &str) -> Option<String> {
+        let [before, after] =
+            self.values(name).map(|it| BTreeSet::from_iter(it.split_terminator(',')));
+        Some(Vec::from_iter(before.difference(&after).copied()).join(", "))
+            .filter(|it| !it.is_empty())
+    }
+
+    fn is_shorter(&self, name: &str) -> bool {
+        let [before, after] = self.values(name).map(|it| go::parse_duration(it).ok());
+        before.zip(after).is_some_and(|(before, after)| after < before)
+    }
+
+    fn history(&self) -> Option<String> {
+        const RETENTION: &str = "auto-compaction-retention";
+        let ([before, after], modes) =
+            (self.values(RETENTION), self.values("auto-compaction-mode"));
+        let is_less = match modes {
+            _ if after == "0" => false,
+            _ if before == "0" => true,
+            ["periodic", "periodic"] => self.is_shorter(RETENTION),
+            ["revision", "revision"] => after.parse::<i64>().ok() < before.parse().ok(),
+            _ => true,
+        };
+        let span = |value: &str, mode: &str| match (value, mode) {
+            ("0", _) => "all".to_owned(),
+            (_, "revision") => format!("{value} revisions"),
+            _ => value.to_owned(),
+        };
+        is_less.then(|| {
+            format!(
+                "compaction keeps {} of history instead of {}, and deletes older revisions",
+                span(after, modes[1]),
+                span(before, modes[0])
+            )
+        })
+    }
+
+    fn quota(&self) -> Option<String> {
+        let [before, after] = self.values("quota-backend-bytes").map(|it| it.parse::<u64>().ok());
+        let after = after.filter(|after| before.is_none_or(|before| *after < before))?;
+        let before = before.map_or("none".to_owned(), |it| it.to_string());
+        Some(format!("writes stop at a quota of {after} bytes, instead of {before}"))
+    }
+
+    fn names(&self) -> Option<String> {
+        let names = self.dropped("tls-san")?;
+        Some(format!(
+            "the server certificate drops {names}; clients that use such a name will fail"
+        ))
+    }
+
+    fn retention(&self) -> Option<String> {
+        match (self.values(TARGET), self.values(KEEP_FOR)) {
+            (["", _], _) => None,
+            ([_, ""], _) => Some("scheduled backups stop".to_owned()),
+            (_, [before, after]) => (self.is_shorter(KEEP_FOR))
+                .then(|| format!("backups are kept for {after} instead of {before}")),
+        }
+    }
+
+    fn dropped_recipients(&self) -> Option<String> {
+        let names = self.dropped(RECIPIENTS).filter(|_| !self.values(RECIPIENTS)[1].is_empty())?;
+        Some(format!(
+            "new backups are not encrypted to {names}; keep that key for the older ones, which \
+             have the CA keys; if it has leaked, run `etcdctl ca start --leaked-backup-key`"
+        ))
+    }
+
+    fn end_of_encryption(&self) -> Option<String> {
+        let [before, after] = self.values(RECIPIENTS);
+        let is_stopping = matches!(self.values(TARGET), [former, ""] if !former.is_empty());
+        (!before.is_empty() && after.is_empty() && !is_stopping)
+            .then(|| "new backups are not encrypted, and lack the CAs".to_owned())
+    }
+
+    /// The target and the retention, if they may delete backups that are kept at present.
+    fn pruned_target(&self) -> Option<(String, Duration)> {
+        let [before, after] = self.values(TARGET);
+        let keep_for = go::parse_duration(self.values(KEEP_FOR)[1]).ok()?;
+        (!after.is_empty() && (before != after || self.is_shorter(KEEP_FOR)))
+            .then(|| (after.to_owned(), keep_for))
+    }
+}
+
+#[cfg(feature = "backups")]
+async fn deleted_backups(pilot: &Pilot, target: &str, keep_for: Duration) -> Option<String> {
+    let expired = match crate::backups::older_than(pilot, target, keep_for).await {
+        Ok(expired) => expired,
+        Err(why) => return Some(format!("existing backups in {target} may be deleted: {why}")),
+    };
+    let (first, last) = expired.first().zip(expired.last())?;
+    Some(format!(
+        "existing backups in {target} will be deleted ({}): from backup {} of {:.0} to backup {} \
+         of {:.0}",
+        expired.len(),
+        first.number,
+        first.time,
+        last.number,
+        last.time
+    ))
+}
+
+/// Such a member refuses any target.
+#[cfg(not(feature = "backups"))]
+async fn deleted_backups(_: &Pilot, _: &str, _: Duration) -> Option<String> {
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use config::Config;
+
+    use super::*;
+
+    fn settings(flags: &str) -> Variables {
+        let flags = flags.replace('~', "auto-compaction-").replace('%', "backup-");
+        let pairs = flags.split_whitespace().filter_map(|pair| pair.split_once('='));
+        let changed = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        Config::from_flags([]).unwrap().with_live_settings(&changed).unwrap().live_settings()
+    }
+
+    #[test]
+    fn only_a_loss_has_a_consequence() {
+        for (before, after, expected) in [
+            ("~retention=2h", "~retention=30m", "keeps 30m0s of history instead of 2h0m0s"),
+            ("~retention=0", "~retention=2h", "instead of all"),
+            ("~retention=2h", "~mode=revision ~retention=9", "keeps 9 revisions"),
+            ("~mode=revision ~retention=10", "~mode=revision ~retention=9", "of 10 revisions"),
+            ("quota-backend-bytes=-1", "quota-backend-bytes=9", "9 bytes, instead of none"),
+            ("quota-backend-bytes=10", "quota-backend-bytes=9", "9 bytes, instead of 10"),
+            ("tls-san=a.example,b.example", "tls-san=b.example", "drops a.example;"),
+            ("%target=/b", "%target=/b %keep-for=1m", "kept for 1m0s instead of 168h"),
+            ("%target=/b", "", "backups stop"),
+            ("%target=/b %encrypt-to=age1a", "%target=/c", "not encrypted, and"),
+        ] {
+            let [before, after] = [before, after].map(settings);
+            let found = Change { before: &before, after: &after }.consequences();
+            let is_severe = expected.contains("encrypted");
+            assert!(
+                matches!(&found[..], [it] if it.0.contains(expected) && it.1 == is_severe),
+                "{found:?}"
+            );
+            let reverse = Change { before: &after, after: &before }.consequences();
+            assert_eq!(reverse.is_empty(), expected != "keeps 9 revisions", "{reverse:?}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Lets the peers try the new address of a machine, before it moves there.
+//!
+//! The machine listens on its ports, and greets each connection with a text that follows from its
+//! credential. So another machine or program at that address does not count.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use axum::body::Body;
+use futures_util::future::join_all;
+use pki::{Credential, MachineDir};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::Status;
+use urls::Url;
+
+use crate::exchange::{guest, guest_connector, json, request};
+use crate::machines;
+use crate::pilot::Pilot;
+
+pub(crate) const PATH: &str = "/reachability";
+
+/// How long a connection may take. This allows for two lost packets.
+const PATIENCE: Duration = Duration::from_secs(4);
+
+/// Why a peer does not reach each port of a machine; `None` if it does.
+#[derive(Deserialize, Serialize)]
+pub struct Reachability {
+    /// The new port for peers.
+    pub peer_port: Option<String>,
+    /// The new port for clients.
+    pub client_port: Option<String>,
+    /// The former port for clients. A firewall may admit only applications to both.
+    pub former_client_port: Option<String>,
+}
+
+/// Asks the peers to connect to the address in the credential, and serves them on the listeners.
+/// Returns the result of each peer, or why it has none.
+///
+/// # Errors
+///
+/// When a listener cannot be used.
+pub async fn ask_peers(
+    directory: &MachineDir,
+    peers: &[Url],
+    moved: &Credential,
+    listeners: Vec<TcpListener>,
+) -> std::io::Result<Vec<Result<Reachability, String>>> {
+    let mut serving = JoinSet::new();
+    for listener in listeners {
+        listener.set_nonblocking(true)?;
+        let (listener, text) = (tokio::net::TcpListener::from_std(listener)?, greeting(moved));
+        serving.spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                // The peer reports a failure, and other connections do not matter.
+                drop(stream.write_all(text.as_bytes()).await);
+            }
+        });
+    }
+    let connector = &guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
+    let ask = |url| async move {
+        match guest(connector, url).send(PATH, Some(json(moved))).await {
+            Ok(response) => response.map_err(|status| status.message().to_owned()),
+            Err(error) => Err(error.message),
+        }
+    };
+    let results = join_all(peers.iter().map(ask)).await;
+    serving.shutdown().await;
+    Ok(results)
+}
+
+/// Tries the ports of a known machine. This needs no quorum, so it also serves a forced move.
+pub(crate) async fn respond(pilot: &Pilot, body: Body) -> Result<Reachability, Status> {
+    let (moved, (registry, members)) = (request::<Credential>(body).await?, pilot.cluster());
+    let known =
+        machines::find(&moved, &registry, &members)?.ok_or_else(machines::unknown_machine)?;
+    let parse =
+        |url: &str| url.parse::<Url>().map_err(|it| Status::invalid_argument(it.to_string()));
+    let (new, former, text) = (parse(&moved.peer_url)?, parse(&known.peer_url)?, greeting(&moved));
+    let (peer_port, client_port, former_client_port) = tokio::join!(
+        obstacle(new.host(), new.port(), &text),
+        obstacle(new.host(), new.port().saturating_sub(1), &text),
+        obstacle(former.host(), former.port().saturating_sub(1), &text)
+    );
+    Ok(Reachability { peer_port, client_port, former_client_port })
+}
+
+async fn obstacle(host: &str, port: u16, expected: &str) -> Option<String> {
+    let mut received = vec![0; expected.len()];
+    let reading = async { TcpStream::connect((host, port)).await?.read_exact(&mut received).await };
+    match timeout(PATIENCE, reading).await {
+        Ok(Ok(_)) if received == expected.as_bytes() => None,
+        Ok(Ok(_)) => Some("another program responds".to_owned()),
+        Ok(Err(error)) => Some(error.to_string()),
+        Err(_) => Some("timed out".to_owned()),
+    }
+}
+
+fn greeting(machine: &Credential) -> String {
+    pki::hash(format!("etcdd move {}", machine.secret))
+}

@@ -1,0 +1,192 @@
+//! Revokes certificates by their user or serial number, and reports what that has ended.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use proto::autopilotpb::{Certificate, Registry, RevocationReport};
+use proto::message;
+use tonic::Status;
+use tracing::info;
+
+use crate::member_reports::{self, MemberReports, label};
+use crate::pilot::{Pilot, from_now};
+
+/// The lengths of random serial numbers, by RFC 5280. A shorter text is taken for a user's name.
+const SERIAL_DIGITS: RangeInclusive<usize> = 14..=40;
+
+/// How many certificates a warning names. `cert list` shows the others.
+const NAMED_MAX: usize = 5;
+
+const BEFORE_UPGRADE: &str = "until `etcdctl upgrade finish`, only the certificates in `etcdctl \
+    cert list` and those with an open connection can be revoked";
+
+/// What an operator has named. A short text can be either.
+struct Selector<'a> {
+    user: &'a str,
+    serial: String,
+    /// Whether it cannot be meant as a user.
+    is_serial: bool,
+}
+
+pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport, Status> {
+    let reports = ask_members(pilot).await;
+    let (registry, can_revoke_unlisted) = (pilot.cluster().0, pilot.handle.can_revoke_unlisted());
+    let selector = Selector::new(pilot, &registry, name);
+    let mut unlisted = selector.in_use(&reports);
+    let is_part = |it: &Certificate| {
+        !it.user.is_empty() && it.serial != selector.serial && it.serial.contains(&selector.serial)
+    };
+    if !selector.is_serial {
+        pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)?;
+    } else if unlisted.is_empty() && selector.is_missing_from(&registry) {
+        if registry.certificates.iter().any(is_part) {
+            return Err(Status::invalid_argument("this is only a part of a listed serial number"));
+        }
+        // It may be from after a restored backup. A record without a user stands for it.
+        let (serial, expires) = (selector.serial.clone(), from_now(pki::LIFE_MAX));
+        let unknown = message!(Certificate { serial: serial, expires: expires });
+        unlisted.extend(can_revoke_unlisted.then_some(unknown));
+    }
+    let revoked = pilot.change(|registry, _| Ok(selector.revoke_in(registry, &unlisted)));
+    let certificates = revoked.await?;
+    info!("name" = name, "known" = certificates.len(), "revoked certificates");
+
+    let mut warnings = remaining_access(&pilot.cluster().0, &selector, &certificates);
+    if !can_revoke_unlisted && !selector.is_serial && !certificates.is_empty() {
+        warnings.push(format!("{BEFORE_UPGRADE}; repeat this command afterwards"));
+    }
+    // A member applies all revocations before it reports.
+    for (member, report) in ask_members(pilot).await {
+        if !report.is_ok_and(|it| !it.is_behind) {
+            let member = label(&member);
+            warnings.push(format!(
+                "member {member} has not confirmed this; it follows when it returns"
+            ));
+        }
+    }
+    let if_none = selector.explain_no_match(pilot);
+    Ok(message!(RevocationReport {
+        certificates: certificates,
+        if_none: if_none,
+        warnings: warnings
+    }))
+}
+
+impl<'a> Selector<'a> {
+    fn new(pilot: &Pilot, registry: &Registry, user: &'a str) -> Self {
+        let lower = user.trim().to_ascii_lowercase();
+        // OpenSSL prints these prefixes.
+        let marked = lower.strip_prefix("serial=").or(lower.strip_prefix("0x"));
+        let digits = marked.unwrap_or(&lower).replace([':', ' '], "");
+        let padding = if digits.len() % 2 == 1 && marked.is_some() { "0" } else { "" };
+        let serial = format!("{padding}{digits}").trim_start_matches("00").to_owned();
+        let lengths = if marked.is_some() { 1..=*SERIAL_DIGITS.end() } else { SERIAL_DIGITS };
+        let is_serial = lengths.contains(&serial.len())
+            && serial.chars().all(|it| it.is_ascii_hexdigit())
+            && registry.certificates.iter().all(|it| it.user != user)
+            && pilot.handle.peek(|state| state.auth.users().all(|it| it != user));
+        Self { user, serial, is_serial }
+    }
+
+    fn matches(&self, serial: &str, user: &str) -> bool {
+        serial == self.serial || !user.is_empty() && user == self.user
+    }
+
+    fn is_missing_from(&self, registry: &Registry) -> bool {
+        registry.certificates.iter().all(|it| it.serial != self.serial)
+    }
+
+    /// The matching certificates that the members know. A connection outlives its certificate, and
+    /// also the record of it. A machine's own ones match only by their serial numbers.
+    fn in_use(&self, reports: &MemberReports) -> Vec<Certificate> {
+        let mut found = Vec::new();
+        for (member, report) in
+            reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)))
+        {
+            // A machine's first certificates share their serial number.
+            let files = Vec::from_iter(
+                report.own_certificates.iter().filter(|it| it.serial == self.serial),
+            );
+            let names = Vec::from_iter(files.iter().map(|it| &*it.user)).join(" and ");
+            let files = files.into_iter().map(|it| (it, format!("{names} of {}", label(member))));
+            let clients = report.clients.iter().filter(|it| match it.is_machine {
+                true => it.serial == self.serial,
+                false => self.matches(&it.serial, &it.user),
+            });
+            for (it, user) in files.chain(clients.map(|it| (it, it.user.clone()))) {
+                found.push(message!(Certificate {
+                    serial: it.serial.clone(),
+                    is_anonymous: user.is_empty(),
+                    user: user,
+                    expires: it.expires.max(from_now(Duration::ZERO))
+                }));
+            }
+        }
+        found
+    }
+
+    /// Returns the known certificates that match, as they were before.
+    fn revoke_in(&self, registry: &mut Registry, unlisted: &[Certificate]) -> Vec<Certificate> {
+        for certificate in unlisted {
+            if registry.certificates.iter().all(|it| it.serial != certificate.serial) {
+                registry.certificates.push(certificate.clone());
+            }
+        }
+        let mut known = Vec::new();
+        for it in registry.certificates.iter_mut().filter(|it| self.matches(&it.serial, &it.user)) {
+            if !it.user.is_empty() || it.is_anonymous {
+                known.push(it.clone());
+            }
+            it.is_revoked = true;
+        }
+        known
+    }
+
+    fn explain_no_match(&self, pilot: &Pilot) -> String {
+        let see = "see `etcdctl cert list --all`";
+        match (pilot.handle.can_revoke_unlisted(), self.is_serial) {
+            (true, true) => format!(
+                "no known certificate has the serial number {}; it is revoked in case a restore \
+                 has lost its record; check for a typo, and {see}",
+                self.serial
+            ),
+            (true, false) => {
+                "no certificate has this user in `etcdctl cert list`; unlisted ones are revoked"
+                    .to_owned()
+            }
+            _ if pilot.machine_dir().is_ok() => {
+                format!("no certificate has this user or number; {BEFORE_UPGRADE}")
+            }
+            _ => format!("no certificate has this user or number; {see}"),
+        }
+    }
+}
+
+async fn ask_members(pilot: &Pilot) -> MemberReports {
+    if pilot.machine_dir().is_ok() { member_reports::all(pilot, None).await } else { Vec::new() }
+}
+
+/// The other certificates with which the same users still log in.
+fn remaining_access(
+    registry: &Registry,
+    selector: &Selector<'_>,
+    revoked: &[Certificate],
+) -> Vec<String> {
+    let (mut warnings, now) = (Vec::new(), from_now(Duration::ZERO));
+    for user in BTreeSet::from_iter(revoked.iter().map(|it| &it.user)) {
+        let valid = registry.certificates.iter().filter(|it| !it.is_revoked && it.expires > now);
+        let serials = Vec::from_iter(valid.filter(|it| it.user == *user).map(|it| &*it.serial));
+        if !serials.is_empty() {
+            let named = serials[..serials.len().min(NAMED_MAX)].join(", ");
+            let count = serials.len();
+            warnings
+                .push(format!("the user {user:?} has other valid certificates ({count}): {named}"));
+        }
+    }
+    if selector.user == "root" && !registry.machines.is_empty() {
+        let how = "revoke its serial number, remove its machine, or rotate the CAs";
+        warnings.push(format!("each machine's root.pem stays valid; to end one, {how}"));
+    }
+    warnings
+}

@@ -1,0 +1,376 @@
+//! Grants and takes away access in random order, and compares who gets in with a simple model.
+//!
+//! The machines a and b always run. The voter c stops, returns, and is replaced. Every certificate,
+//! copy of c's disk and leaked backup key is kept, and is tried again after each step.
+
+mod model;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use fastrand::Rng;
+use harness::{READY_LINE, until};
+use integration::{Etcdctl, Machine, PATIENCE, eventually};
+use jiff::Timestamp;
+use tempfile::TempDir;
+
+use self::model::{Holder, Model, PREFIXES, Phase};
+use super::identities::{Identity, certify};
+use super::leaks::{BackupKey, StolenDisk};
+use super::{check_fails, put_and_wait_for_backup, remarks, three_machines, wait_for_roles};
+
+const USERS: [&str; 3] = ["al", "bo", "cy"];
+
+/// A run takes about a minute.
+const STEPS: usize = 60;
+
+type Operation = fn(&mut World);
+
+/// A step, and how often it is chosen.
+const OPERATIONS: [(&str, Operation, usize); 12] = [
+    ("issue", World::issue, 4),
+    ("sign with openssl", World::sign_elsewhere, 3),
+    ("renew", World::renew, 2),
+    ("edit a role", World::edit_role, 2),
+    ("revoke a serial number", World::revoke_serial, 2),
+    ("revoke or delete a user", World::end_user, 3),
+    ("stop or start c", World::toggle_machine, 2),
+    ("copy the disk of c", World::steal_disk, 2),
+    ("replace c", World::replace_machine, 1),
+    ("rotate", World::rotate, 6),
+    ("save", World::save, 2),
+    ("restore", World::restore, 1),
+];
+
+/// The cluster, and the files that the model's numbers stand for.
+struct World {
+    random: Rng,
+    model: Model,
+    machines: [Machine; 3],
+    /// Each directory has the files of one certificate.
+    certificates: Vec<(PathBuf, Identity)>,
+    disks: Vec<StolenDisk>,
+    /// All but the last one have leaked.
+    keys: Vec<BackupKey>,
+    folder: TempDir,
+    /// The target of the scheduled backups. Each restore has a new one.
+    scheduled: String,
+}
+
+#[test]
+fn access_follows_the_model_with_seed_1() {
+    run(1);
+}
+
+#[test]
+fn access_follows_the_model_with_seed_2() {
+    run(2);
+}
+
+#[test]
+fn access_follows_the_model_with_seed_3() {
+    run(3);
+}
+
+fn run(seed: u64) {
+    let mut world = World::start(seed);
+    let choices = Vec::from_iter(OPERATIONS.iter().flat_map(|it| std::iter::repeat_n(it, it.2)));
+    for step in 0..STEPS {
+        let (name, operation, _) = choices[world.random.usize(..choices.len())];
+        println!("{step}: {name}");
+        operation(&mut world);
+        eventually(PATIENCE, "the access of the model", || world.compare());
+    }
+}
+
+impl World {
+    fn start(seed: u64) -> Self {
+        let (folder, key) = (TempDir::new().expect("there is room"), BackupKey::generate());
+        let scheduled = new_directory(folder.path());
+        let target = format!("--backup-target={}", scheduled.display());
+        let (machines, _) = three_machines(&[
+            "--",
+            &target,
+            "--backup-interval=1s",
+            "--backup-encrypt-to",
+            &key.recipient(),
+        ]);
+        Self {
+            random: Rng::with_seed(seed),
+            model: Model::default(),
+            machines,
+            certificates: Vec::new(),
+            disks: Vec::new(),
+            keys: vec![key],
+            scheduled: scheduled.display().to_string(),
+            folder,
+        }
+    }
+
+    fn compare(&self) -> Result<(), String> {
+        for machine in self.machines.iter().filter(|it| it.process.is_some()) {
+            for (number, (_, identity)) in self.certificates.iter().enumerate() {
+                let (found, expected) = (access(identity, machine), self.model.access(number));
+                if found != expected {
+                    let what = format!("certificate {number} at {}", machine.name);
+                    return Err(format!("{what}: {found:?}, not {expected:?}; {:?}", self.model));
+                }
+            }
+        }
+        let [a, ..] = &self.machines;
+        for (number, disk) in self.disks.iter().enumerate() {
+            if disk.gets_certificates(a) != self.model.admits_disk(number) {
+                return Err(format!("disk {number}: {:?}", self.model));
+            }
+        }
+        let leaked = self.keys.iter().take(self.model.harmless_keys());
+        for (number, key) in leaked.enumerate() {
+            let mut targets = fs::read_dir(self.folder.path()).expect("it exists").flatten();
+            if targets.any(|target| key.reveals_key_of(a, &target.path())) {
+                return Err(format!("backup key {number} opens the present CA"));
+            }
+        }
+        Ok(())
+    }
+
+    fn issue(&mut self) {
+        let (user, directory) = (self.any_user(), new_directory(self.folder.path()));
+        let line =
+            format!("cert issue {user} --prefix={} --dir={}", PREFIXES[0], directory.display());
+        remarks(&self.etcdctl(), &line);
+        self.model.users.entry(user).or_default().insert(PREFIXES[0]);
+        self.add_certificate(user, directory);
+    }
+
+    /// As an operator does who also uses the CA with other tools.
+    fn sign_elsewhere(&mut self) {
+        if self.model.phase != Phase::Idle {
+            return;
+        }
+        let (user, directory) = (self.any_user(), new_directory(self.folder.path()));
+        let [ca, key] = ["ca.crt", "ca.key"].map(|name| self.machines[0].file(name));
+        let file = certify(directory.join("own.pem"), user, Some([&ca, &key]), &[]);
+        self.certificates.push((directory, Identity::of_file(Some(file))));
+        self.model.add_certificate(Holder::User(user));
+    }
+
+    fn renew(&mut self) {
+        let Some((number, user)) = self.any_certificate() else { return };
+        let ((former, identity), copy) =
+            (&self.certificates[number], new_directory(self.folder.path()));
+        if !former.join("ca.crt").exists() {
+            return;
+        }
+        for file in fs::read_dir(former).expect("it exists").flatten() {
+            fs::copy(file.path(), copy.join(file.file_name())).expect("it is writable");
+        }
+        let directory = format!("--dir={}", copy.display());
+        match self.etcdctl().attempt(&["cert", "issue", user, "--renew", &directory]) {
+            Ok(_) if self.model.revoked.contains(&number) => panic!("{number} is revoked"),
+            Ok(said) if said.contains(&identity.serial()) => {}
+            Ok(_) => self.add_certificate(user, copy),
+            Err(error) => assert!(self.model.access(number).is_none(), "{error}"),
+        }
+    }
+
+    fn edit_role(&mut self) {
+        let (user, etcdctl) = (self.any_user(), self.etcdctl());
+        let Some(prefixes) = self.model.users.get_mut(user) else { return };
+        let Some(role) =
+            etcdctl.json(&["user", "get", user])["roles"][0].as_str().map(str::to_owned)
+        else {
+            return;
+        };
+        etcdctl.run(&["role", "grant-permission", &role, "readwrite", PREFIXES[1], "--prefix"]);
+        prefixes.insert(PREFIXES[1]);
+    }
+
+    fn revoke_serial(&mut self) {
+        let Some((number, _)) = self.any_certificate() else { return };
+        let (serial, etcdctl) = (self.certificates[number].1.serial(), self.etcdctl());
+        let mistyped =
+            format!("{}{}", if serial.starts_with('7') { '6' } else { '7' }, &serial[1..]);
+        check_fails(&etcdctl, &format!("cert revoke {mistyped}"), "no known certificate");
+        match etcdctl.attempt(&["cert", "revoke", &serial]) {
+            Ok(said) => assert!(said.contains(&serial), "{said}"),
+            Err(error) => assert!(error.contains("no known certificate"), "{error}"),
+        }
+        self.model.revoked.insert(number);
+    }
+
+    fn end_user(&mut self) {
+        let (user, etcdctl) = (self.any_user(), self.etcdctl());
+        if self.random.bool() && self.model.users.remove(user).is_some() {
+            etcdctl.run(&["user", "delete", user]);
+        } else if let Err(error) = etcdctl.attempt(&["cert", "revoke", user]) {
+            assert!(error.contains("unlisted ones are revoked"), "{error}");
+        }
+        self.model.revoke(Holder::User(user));
+        // A certificate has its time only to the second.
+        let second = Timestamp::now().as_second();
+        until("the next second", || Timestamp::now().as_second() > second);
+    }
+
+    fn toggle_machine(&mut self) {
+        match self.machines[2].process.take() {
+            Some(running) => drop(running),
+            None => self.join(&[2]),
+        }
+    }
+
+    fn steal_disk(&mut self) {
+        let (c, directory) = (&self.machines[2], new_directory(self.folder.path()));
+        if c.process.is_none() {
+            return;
+        }
+        fs::copy(c.file("root.pem"), directory.join("own.pem")).expect("it is writable");
+        self.disks.push(StolenDisk::of(c));
+        self.certificates
+            .push((directory.clone(), Identity::of_file(Some(directory.join("own.pem")))));
+        self.model.add_disk();
+    }
+
+    fn replace_machine(&mut self) {
+        self.machines[2].stop();
+        let status = self.etcdctl().json(&["autopilot", "status"]);
+        self.etcdctl().remove_member(status["members"][2]["id"].as_str().expect("c is listed"));
+        self.join_successor();
+    }
+
+    fn rotate(&mut self) {
+        let (etcdctl, is_undone) = (self.etcdctl(), self.random.u8(..5) == 0);
+        let step = match (self.model.phase, is_undone) {
+            (Phase::Idle, _) => return self.start_rotation(),
+            (_, true) => "abort",
+            (Phase::Trusting, _) => "reissue",
+            (Phase::Reissuing, _) => "finish",
+        };
+        println!("ca {step}");
+        etcdctl.run(&["ca", step, "--force"]);
+        self.model.rotate(step);
+    }
+
+    fn start_rotation(&mut self) {
+        let (mut line, is_lost) = ("ca start".to_owned(), self.random.u8(..3) == 0);
+        if is_lost {
+            self.machines[2].stop();
+            line += " --lost-machine=c";
+        }
+        if self.random.bool() {
+            let leaked = Vec::from_iter(self.keys.iter().map(BackupKey::recipient)).join(",");
+            self.keys.push(BackupKey::generate());
+            line += &format!(" --leaked-backup-key={leaked} --new-backup-key={}", self.recipient());
+        }
+        println!("{line}");
+        let etcdctl = self.etcdctl();
+        eventually(PATIENCE, &line, || etcdctl.attempt(&Vec::from_iter(line.split(' '))));
+        self.model.start_rotation(self.keys.len() - 1);
+        if is_lost {
+            self.join_successor();
+        }
+        // A timer still has the first key.
+        let timer = self.folder.path().join(format!("timer-{}", self.model.backups.len()));
+        remarks(
+            &etcdctl,
+            &format!("backup save {} --encrypt-to={}", timer.display(), self.keys[0].recipient()),
+        );
+        self.save();
+        put_and_wait_for_backup(&etcdctl, "rotating", &self.scheduled);
+    }
+
+    fn save(&mut self) {
+        let (target, recipient) = (self.path("manual"), self.recipient());
+        let save = ["backup", "save", &target, "--new-cluster", "--encrypt-to", &recipient];
+        let number = self.etcdctl().json(&save)["number"].as_u64().expect("a number");
+        self.model.save(number);
+    }
+
+    fn restore(&mut self) {
+        let Some(number) = self.random.choice(Vec::from_iter(self.model.backups.keys().copied()))
+        else {
+            return;
+        };
+        println!("backup {number}");
+        for machine in &mut self.machines {
+            fs::remove_dir_all(machine.stop().file("data")).expect("it has data");
+        }
+        let keys = String::from_iter(self.keys.iter().map(|key| key.private() + "\n"));
+        let [target, identity] = ["manual", "identity"].map(|name| self.path(name));
+        fs::write(&identity, keys).expect("it is writable");
+        self.scheduled = new_directory(self.folder.path()).display().to_string();
+        let point = format!("--number={number}");
+        let flags = ["--restore", &target, &point, "--identity-file", &identity];
+        self.machines[0].init(&[&flags[..], &["--", "--backup-target", &self.scheduled]].concat());
+        self.model.restore(number);
+        self.join(&[1, 2]);
+    }
+
+    /// Gives the address of the removed machine c to a new one, and saves the removal.
+    fn join_successor(&mut self) {
+        fs::remove_dir_all(self.machines[2].file("")).expect("it was set up");
+        self.model.remove_machine();
+        self.join(&[2]);
+        self.save();
+    }
+
+    fn join(&mut self, machines: &[usize]) {
+        let token = self.etcdctl().run(&["token", "create"]);
+        for at in machines {
+            self.machines[*at].spawn(&["join", &token]).wait_for(READY_LINE);
+        }
+        wait_for_roles(&self.etcdctl(), "a b c", "");
+        until("the keys", || {
+            self.etcdctl()
+                .run(&["ca", "status"])
+                .lines()
+                .all(|it| !it.contains("has not") && !it.contains("lacks"))
+        });
+        until("the keys", || self.machines.iter().all(|it| it.file("peer-ca.key").exists()));
+    }
+
+    fn add_certificate(&mut self, user: &'static str, directory: PathBuf) {
+        let [certificate, key] =
+            ["crt", "key"].map(|it| directory.join(format!("client-{user}.{it}")));
+        let mut identity = Identity::of_file(None);
+        identity.0.own = Some(tls::Pair { certificate, key });
+        self.certificates.push((directory, identity));
+        self.model.add_certificate(Holder::User(user));
+    }
+
+    fn any_user(&mut self) -> &'static str {
+        USERS[self.random.usize(..USERS.len())]
+    }
+
+    fn any_certificate(&mut self) -> Option<(usize, &'static str)> {
+        self.random.choice(self.model.user_certificates())
+    }
+
+    fn etcdctl(&self) -> Etcdctl {
+        self.machines[0].etcdctl()
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.folder.path().join(name).display().to_string()
+    }
+
+    fn recipient(&self) -> String {
+        self.keys[self.keys.len() - 1].recipient()
+    }
+}
+
+/// The prefixes that a client can read at a member; `None` if it cannot connect.
+fn access(identity: &Identity, machine: &Machine) -> Option<BTreeSet<&'static str>> {
+    identity.request(machine, "GET /version", "").ok()?;
+    let can_read = |prefix: &&str| {
+        let body = format!(r#"{{"key":"{}"}}"#, BASE64_STANDARD.encode(prefix));
+        identity.request(machine, "POST /v3/kv/range", &body).is_ok_and(|it| it.starts_with("200"))
+    };
+    Some(PREFIXES.into_iter().filter(can_read).collect())
+}
+
+fn new_directory(parent: &Path) -> PathBuf {
+    TempDir::new_in(parent).expect("there is room").keep()
+}

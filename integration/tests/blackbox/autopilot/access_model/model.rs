@@ -1,0 +1,123 @@
+//! Who should get in. Certificates, disks, CAs and machines are numbered in the order of their
+//! creation.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// `cert issue` grants the first one, and an edited role also the second.
+pub(super) const PREFIXES: [&str; 2] = ["app/", "pay/"];
+
+type Users = BTreeMap<&'static str, BTreeSet<&'static str>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    pub(super) users: Users,
+    pub(super) revoked: BTreeSet<usize>,
+    pub(super) phase: Phase,
+    /// The users and the revoked certificates in each backup.
+    pub(super) backups: BTreeMap<u64, (Users, BTreeSet<usize>)>,
+    /// The holder and the CA of each certificate.
+    certificates: Vec<(Holder, usize)>,
+    /// The number of each disk's `root.pem`.
+    disks: Vec<usize>,
+    /// The CA that a rotation replaces, and the last one that was created.
+    current_ca: usize,
+    last_ca: usize,
+    /// How many backup keys had leaked when each CA but the first was created.
+    leaked_keys: BTreeMap<usize, usize>,
+    machine: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Holder {
+    User(&'static str),
+    Machine(usize),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    #[default]
+    Idle,
+    Trusting,
+    Reissuing,
+}
+
+impl Model {
+    /// The prefixes that a certificate can read; `None` if it cannot connect.
+    pub(super) fn access(&self, number: usize) -> Option<BTreeSet<&'static str>> {
+        let (holder, ca) = self.certificates[number];
+        let is_valid =
+            [self.current_ca, self.newest_ca()].contains(&ca) && !self.revoked.contains(&number);
+        is_valid.then(|| match holder {
+            Holder::User(user) => self.users.get(user).cloned().unwrap_or_default(),
+            Holder::Machine(_) => PREFIXES.into(),
+        })
+    }
+
+    /// A disk gets new certificates exactly as long as its old ones count.
+    pub(super) fn admits_disk(&self, number: usize) -> bool {
+        self.access(self.disks[number]).is_some()
+    }
+
+    /// How many of the first backup keys must not open the newest CA.
+    pub(super) fn harmless_keys(&self) -> usize {
+        self.leaked_keys.get(&self.newest_ca()).copied().unwrap_or(0)
+    }
+
+    pub(super) fn user_certificates(&self) -> Vec<(usize, &'static str)> {
+        let of_user = |(number, (holder, _)): (usize, &(Holder, usize))| match holder {
+            Holder::User(user) => Some((number, *user)),
+            Holder::Machine(_) => None,
+        };
+        self.certificates.iter().enumerate().filter_map(of_user).collect()
+    }
+
+    pub(super) fn add_certificate(&mut self, holder: Holder) {
+        let is_new = matches!(holder, Holder::User(_)) || self.phase == Phase::Reissuing;
+        self.certificates.push((holder, if is_new { self.newest_ca() } else { self.current_ca }));
+    }
+
+    pub(super) fn add_disk(&mut self) {
+        self.disks.push(self.certificates.len());
+        self.add_certificate(Holder::Machine(self.machine));
+    }
+
+    pub(super) fn revoke(&mut self, holder: Holder) {
+        let numbers = (0..).zip(&self.certificates).filter(|(_, it)| it.0 == holder);
+        self.revoked.extend(numbers.map(|(number, _)| number));
+    }
+
+    pub(super) fn remove_machine(&mut self) {
+        self.revoke(Holder::Machine(self.machine));
+        self.machine += 1;
+    }
+
+    pub(super) fn start_rotation(&mut self, leaked_keys: usize) {
+        (self.phase, self.last_ca) = (Phase::Trusting, self.last_ca + 1);
+        self.leaked_keys.insert(self.last_ca, leaked_keys);
+    }
+
+    pub(super) fn rotate(&mut self, step: &str) {
+        self.phase = match (step, self.phase) {
+            ("reissue", _) => Phase::Reissuing,
+            ("abort", Phase::Reissuing) => Phase::Trusting,
+            _ => Phase::Idle,
+        };
+        if step == "finish" {
+            self.current_ca = self.last_ca;
+        }
+    }
+
+    pub(super) fn save(&mut self, number: u64) {
+        self.backups.insert(number, (self.users.clone(), self.revoked.clone()));
+    }
+
+    /// The users return to that backup, and the revocations to the newest one. The CAs stay.
+    pub(super) fn restore(&mut self, number: u64) {
+        self.users = self.backups[&number].0.clone();
+        self.revoked = self.backups.values().last().expect("there is one").1.clone();
+    }
+
+    fn newest_ca(&self) -> usize {
+        if self.phase == Phase::Idle { self.current_ca } else { self.last_ca }
+    }
+}

@@ -1,0 +1,154 @@
+//! What the holder of a machine's disk or of a backup key gets after a CA rotation.
+
+use std::fs;
+use std::io::read_to_string;
+use std::path::Path;
+use std::process::Command;
+
+use age::secrecy::ExposeSecret;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use harness::READY_LINE;
+use integration::{Machine, PATIENCE};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::identities::{Identity, exchange};
+use super::{check_fails, converse, put_and_wait_for_backup, remarks, three_machines};
+
+/// The request for certificates that a copy of a machine's directory can make.
+pub(super) struct StolenDisk(String);
+
+/// A key of age.
+pub(super) struct BackupKey(age::x25519::Identity);
+
+impl StolenDisk {
+    pub(super) fn of(machine: &Machine) -> Self {
+        let read = |name| fs::read_to_string(machine.file(name)).expect("the machine is set up");
+        let credential: Value = serde_json::from_str(&read("credential.json")).expect("it is JSON");
+        let (copy, peer) = (machine.folder.path().join("stolen.pem"), read("peer.pem"));
+        fs::write(&copy, &peer).expect("it is writable");
+        let mut openssl = Command::new(harness::installed("bin/openssl"));
+        let statement = format!("etcdd machine {}", credential["secret"].as_str().expect("a text"));
+        openssl.args(["dgst", "-sha256", "-hex", "-sign"]).arg(&copy);
+        let signed = String::from_utf8(harness::output(&mut openssl, &statement, PATIENCE).stdout);
+        let signature =
+            signed.expect("it is ASCII").rsplit(' ').next().map(|it| it.trim().to_owned());
+        let proofs = [json!({ "certificate": peer, "signature": signature })];
+        let own = tls::ParsedCertificate::from_file(&copy).expect("it is valid")[0].public_key();
+        let byte = |at: usize| u8::from_str_radix(&own[at..at + 2], 16).expect("it is hexadecimal");
+        // The key ends with its point, which has 65 bytes.
+        let keys = vec![Vec::from_iter((own.len() - 130..own.len()).step_by(2).map(byte)); 3];
+        Self(json!({ "credential": credential, "proofs": proofs, "keys": keys }).to_string())
+    }
+
+    /// The thief trusts any server, as it can by copying the public CA.
+    pub(super) fn gets_certificates(&self, voter: &Machine) -> bool {
+        let stream = Identity::of_file(None).connect(&voter.host, voter.port + 1, "etcdd-join");
+        let response = stream.and_then(|stream| exchange(stream, "PUT /certificates", &self.0));
+        response.is_ok_and(|it| it.contains("CERTIFICATE"))
+    }
+}
+
+impl BackupKey {
+    #[expect(deprecated, reason = "most versions of `age-keygen` make only X25519 keys")]
+    pub(super) fn generate() -> Self {
+        Self(age::x25519::Identity::generate())
+    }
+
+    pub(super) fn recipient(&self) -> String {
+        self.0.to_public().to_string()
+    }
+
+    pub(super) fn private(&self) -> String {
+        self.0.to_string().expose_secret().to_owned()
+    }
+
+    /// Whether it opens a backup in this target that has the newest client CA key of this voter.
+    pub(super) fn reveals_key_of(&self, voter: &Machine, target: &Path) -> bool {
+        let keys = fs::read_to_string(voter.file("ca.key")).expect("it is a voter");
+        let wanted = keys.lines().nth(2).expect("a key has several lines");
+        let open = |manifest: Vec<u8>| {
+            let manifest: Value = serde_json::from_slice(&manifest).ok()?;
+            let sealed = BASE64_STANDARD
+                .decode(manifest["backup"]["encryption"]["authorities"].as_str()?)
+                .ok()?;
+            let identities = [&self.0 as &dyn age::Identity].into_iter();
+            read_to_string(age::Decryptor::new(&sealed[..]).ok()?.decrypt(identities).ok()?).ok()
+        };
+        let files = fs::read_dir(target).into_iter().flatten().flatten().map(|it| it.path());
+        let manifests = files.filter(|it| it.extension().is_some_and(|it| it == "json"));
+        manifests.flat_map(fs::read).filter_map(open).any(|text| text.contains(wanted))
+    }
+}
+
+#[test]
+fn a_machine_that_missed_a_rotation_gets_nothing_with_the_new_public_ca() {
+    let ([a, b, mut c], _) = three_machines(&[]);
+    let (etcdctl, running_disk) = (a.etcdctl(), StolenDisk::of(&b));
+    assert!(running_disk.gets_certificates(&a));
+    c.stop();
+    for step in ["start", "reissue", "finish"] {
+        etcdctl.run(&["ca", step, "--force"]);
+    }
+    let old_key = fs::read(c.file("ca.key")).unwrap();
+    fs::copy(a.file("peer-ca.crt"), c.file("peer-ca.crt")).unwrap();
+    c.spawn(&["join"]).wait_for("this machine has missed a CA rotation");
+    c.stop().change_address().spawn(&["move"]).wait_for("this machine has missed a CA rotation");
+    assert_eq!(fs::read(c.file("ca.key")).unwrap(), old_key);
+    assert!(!running_disk.gets_certificates(&a) && StolenDisk::of(&b).gets_certificates(&a));
+    assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 3);
+    c.spawn(&["join", etcdctl.run(&["token", "create"]).trim()]).wait_for(READY_LINE);
+}
+
+#[test]
+fn ca_start_asks_what_has_leaked_and_shuts_that_out_first() {
+    let ([old, new], folder) = ([(); 2].map(|()| BackupKey::generate()), TempDir::new().unwrap());
+    let (target, leaked) = (folder.path().to_str().unwrap(), old.recipient());
+    let flags =
+        ["--", "--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", &leaked];
+    let ([a, _b, mut c], _) = three_machines(&flags);
+    let (etcdctl, disk) = (a.etcdctl(), StolenDisk::of(c.stop()));
+    put_and_wait_for_backup(&etcdctl, "before", target);
+    assert!(old.reveals_key_of(&a, folder.path()));
+    for (flags, why) in [
+        ("--lost-machine=d", "no machine has the name"),
+        ("--lost-machine=a", "at this endpoint"),
+        ("--lost-machine=", "is empty"),
+        ("--lost-machine=c --nothing-leaked", "contradicts"),
+        (&format!("--lost-machine=c --leaked-backup-key={leaked}"), "add --new-backup-key"),
+        (&format!("--lost-machine=c --new-backup-key={leaked}"), "replaces no key"),
+        (&format!("--leaked-backup-key={}", old.private()), "no public key"),
+    ] {
+        check_fails(&etcdctl, &format!("ca start {flags}"), why);
+    }
+    assert!(disk.gets_certificates(&a), "a refusal changes nothing");
+
+    let (has_started, shown) = converse(&etcdctl, "ca start", &["c", &leaked, &new.recipient()]);
+    assert!(has_started && shown.contains("Removed the machine \"c\""), "{shown}");
+    assert!(!disk.gets_certificates(&a) && etcdctl.json(&["token", "list"]) == json!([]));
+    remarks(&etcdctl, &format!("ca start --lost-machine=c --new-backup-key={}", new.recipient()));
+    check_fails(&etcdctl, "ca start --lost-machine=b", "may have leaked too");
+    check_fails(&etcdctl, "config unset backup-encrypt-to", "has leaked");
+    let by_timer = a.folder.path().join("timer");
+    let save = format!("backup save {} --encrypt-to={leaked}", by_timer.display());
+    assert!(remarks(&etcdctl, &save).contains("lacks the CAs"));
+    put_and_wait_for_backup(&etcdctl, "after", target);
+    assert!(new.reveals_key_of(&a, folder.path()));
+    assert!(!old.reveals_key_of(&a, folder.path()) && !old.reveals_key_of(&a, &by_timer));
+}
+
+#[test]
+fn a_read_replica_finds_a_voter_for_an_encrypted_backup() {
+    let ([mut a, mut b], key) = (["a", "b"].map(Machine::new), BackupKey::generate());
+    let (token, target) = (a.init(&["--voters=1"]), b.folder.path().join("backups"));
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+    b.etcdctl().run(&[
+        "backup",
+        "save",
+        target.to_str().unwrap(),
+        "--encrypt-to",
+        &key.recipient(),
+    ]);
+    assert!(key.reveals_key_of(&a, &target));
+}

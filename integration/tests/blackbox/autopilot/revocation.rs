@@ -1,0 +1,117 @@
+//! What the commands say that take access away, and what `cert issue` grants.
+
+use std::fs;
+use std::process::Command;
+
+use harness::{READY_LINE, until};
+use integration::{Machine, Release, Server, succeed};
+
+use super::identities::{Identity, cert_issue, certify};
+use super::{check_fails, remarks, three_machines, wait_for_roles};
+
+#[test]
+fn each_command_names_the_certificates_that_it_has_ended() {
+    let ([a, b, mut c], _) = three_machines(&[]);
+    let (etcdctl, first) = (a.etcdctl(), Identity::issue(&a, "al", &["--prefix=app/"]).serial());
+    let second = Identity::issue(&a, "al", &[]);
+    let mistyped = format!("5{}", &second.serial()[1..]);
+    for _ in 0..2 {
+        let output = etcdctl.output(&["cert", "revoke", &mistyped], "");
+        assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("no known certificate"));
+    }
+    c.stop();
+    let said = remarks(&etcdctl, &format!("cert revoke serial={}", first.to_uppercase()));
+    assert!(said.contains(&format!("other valid certificates (1): {}", second.serial())), "{said}");
+    assert!(said.contains("member c has not confirmed") && second.can_put(&b), "{said}");
+    let said = remarks(&etcdctl, "user delete al");
+    let line = |serial: &str| said.lines().find(|line| line.contains(serial)).expect(&said);
+    assert!(line(&first).ends_with("revoked before") && line(&second.serial()).ends_with('Z'));
+
+    let root = Identity::of_file(Some(c.file("root.pem")));
+    let id = etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
+    let said = remarks(&etcdctl, &format!("member remove {}", id.as_str().unwrap()));
+    assert!(
+        said.starts_with("Revoked the credential") && said.contains(&root.serial()[..24]),
+        "{said}"
+    );
+    until("the revocation", || !root.can_put(&a));
+}
+
+#[test]
+fn a_machine_replaces_its_own_revoked_files() {
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let token = a.init(&["--voters=1"]);
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+    for (owner, other) in [(&a, &b), (&b, &a)] {
+        for name in ["root.pem", "peer.pem"] {
+            let (own, copy) =
+                (Identity::of_file(Some(owner.file(name))), owner.folder.path().join(name));
+            fs::copy(owner.file(name), &copy).unwrap();
+            let leaked = Identity::of_file(Some(copy));
+            let report = other.etcdctl().json(&["cert", "revoke", &leaked.serial()]);
+            let label = report["certificates"][0]["user"].as_str().unwrap();
+            assert!(
+                label.contains(name) && label.ends_with(&format!(" of {}", owner.name)),
+                "{label}"
+            );
+            until("a new certificate", || own.serial() != leaked.serial());
+            assert!(!leaked.can_put(other));
+            wait_for_roles(&owner.etcdctl(), "a", "b");
+        }
+    }
+    check_fails(&a.etcdctl(), "cert revoke root", "root.pem stays valid");
+}
+
+#[test]
+fn before_upgrade_finish_the_commands_say_what_they_cannot_revoke() {
+    let mut a = Machine::new("a");
+    a.program = Server::of_release(Release::V0_1_3).path;
+    a.init(&[]);
+    a.program.clone_from(&Server::under_test().path);
+    a.stop().spawn(&["init"]).wait_for(READY_LINE);
+    let (etcdctl, user) = (a.etcdctl(), Identity::issue(&a, "al", &["--prefix=app/"]));
+    assert!(remarks(&etcdctl, "user delete al").contains("this revokes no certificate"));
+    check_fails(&etcdctl, "cert revoke 4123456789abcdef", "until `etcdctl upgrade finish`");
+    assert!(remarks(&etcdctl, "cert revoke al").contains("until `etcdctl upgrade finish`"));
+    assert!(user.request(&a, "GET /version", "").is_err());
+}
+
+#[test]
+fn users_with_one_prefix_have_their_own_roles() {
+    let mut a = Machine::new("a");
+    a.init(&[]);
+    let etcdctl = a.etcdctl();
+    let roles = |user: &str| {
+        cert_issue(&a, user, &["--prefix=app/"]);
+        etcdctl.json(&["user", "get", user])["roles"].to_string()
+    };
+    assert_eq!([roles("al"), roles("al")], [r#"["prefix:app/"]"#; 2]);
+    remarks(&etcdctl, "role grant-permission prefix:app/ read app/ --prefix");
+    let edited = etcdctl.run(&["role", "get", "prefix:app/"]);
+    assert_eq!([roles("bo"), roles("bo")], [r#"["prefix:app/:bo"]"#; 2]);
+    remarks(&etcdctl, "role grant-permission prefix:app/:bo read pay/ --prefix");
+    remarks(&etcdctl, "user delete bo");
+    assert_eq!(roles("bo"), r#"["prefix:app/:bo:2"]"#);
+    assert_eq!(etcdctl.run(&["role", "get", "prefix:app/"]), edited);
+}
+
+#[test]
+fn a_constrained_ca_that_expires_first_sets_the_date_and_serves_a_dotted_name() {
+    let mut a = Machine::new("ip-10-0-0-2.ec2.internal");
+    let limits = [
+        "basicConstraints=critical,CA:TRUE",
+        "nameConstraints=critical,permitted;DNS:corp.example",
+    ];
+    let ca = certify(a.folder.path().join("ca"), "Team", None, &limits);
+    a.init(&["--authority-cert", ca.to_str().unwrap(), "--authority-key", ca.to_str().unwrap()]);
+    let end = tls::ParsedCertificate::from_file(&ca).unwrap()[0].validity()[1];
+    let end = jiff::Timestamp::try_from(end).unwrap().to_string();
+    assert_eq!(cert_issue(&a, "al", &["--life=500d"])["expires"], end);
+    assert_eq!(a.etcdctl().json(&["cert", "list"])[0]["expires"], end);
+
+    let [ca, certificate, key] = Identity::issue(&a, "bo", &[]).files();
+    let mut curl = Command::new("curl");
+    curl.args(["-sSf", "--cacert", &ca, "--cert", &certificate, "--key", &key]);
+    assert!(succeed(curl.arg(a.url() + "/version")).contains("etcdserver"));
+}
