@@ -10,6 +10,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tls::Connector;
 use tls::http1::Connection;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 use crate::call::Call;
@@ -28,6 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct KubernetesApi<'a> {
     call: &'a Call,
     namespace: String,
+    /// The call's own runtime comes with the TLS files, which do not exist before an installation.
+    runtime: Runtime,
 }
 
 impl<'a> KubernetesApi<'a> {
@@ -38,6 +41,7 @@ impl<'a> KubernetesApi<'a> {
         Ok(Self {
             call,
             namespace: pki::read(&Path::new(ACCOUNT).join("namespace"))?.trim().to_owned(),
+            runtime: Builder::new_current_thread().enable_all().build()?,
         })
     }
 
@@ -74,7 +78,8 @@ impl<'a> KubernetesApi<'a> {
         path: &str,
         body: Option<Value>,
     ) -> Result<Option<Value>, Failure> {
-        let sent = self.call.wait(async { timeout(TIMEOUT, send(method, path, body)).await? })?;
+        let sent =
+            self.runtime.block_on(async { timeout(TIMEOUT, send(method, path, body)).await? });
         sent.map_err(|error| {
             Failure::new(
                 Exit::Error,
