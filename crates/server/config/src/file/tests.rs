@@ -187,7 +187,7 @@ fn each_item_of_a_list_is_one_value() {
     };
     let listed = config(
         "audit-log-outputs: a,b.log\naudit-log-exclude-prefixes: ['/a,/b', ' c']\n\
-         peer-transport-security: {allowed-cn: ['Doe, Jane']}",
+         peer-transport-security: {cert-file: c, key-file: k, allowed-cn: ['Doe, Jane']}",
     );
     assert_eq!(listed.cluster.audit.outputs, [crate::LogOutput::File("a,b.log".into())]);
     assert_eq!(listed.cluster.audit.excluded_prefixes, ["/a,/b", " c"]);
