@@ -64,7 +64,11 @@ pub(crate) static COMMANDS: [Command; 6] = [
         Flag::new("authority-key", FlagType::String, "PEM file with its key"),
         Flag::new("force", FlagType::Bool, "replace your own client CA with a generated one"),
         Flag::new("leaked-backup-key", FlagType::Strings, "public key of each leaked backup key"),
-        Flag::new("lost-machine", FlagType::Strings, "remove these machines first"),
+        Flag::new(
+            "lost-machine",
+            FlagType::Strings,
+            "remove the machines with these names or IDs first",
+        ),
         Flag::new(
             "new-backup-key",
             FlagType::Strings,

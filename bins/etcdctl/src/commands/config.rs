@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use go::parse_duration;
 use proto::autopilotpb::{ConfigConsequence, ConfigResponse, ConfigSetRequest};
 use proto::message;
 
@@ -83,7 +84,12 @@ fn change(call: &Call, request: ConfigSetRequest) -> Result<(), Failure> {
 /// Says what a change destroys or exposes, and fails unless the operator accepts that.
 fn confirm(call: &Call, request: &ConfigSetRequest) -> Result<(), Failure> {
     let preview = ask_if_known(call, async |client| client.config_preview(request.clone()).await)?;
-    let consequences = preview.map_or_else(|| vec![unknown(request)], |it| it.consequences);
+    let consequences = match preview {
+        Some(preview) => preview.consequences,
+        None => {
+            vec![guess(request, &ask(call, async |it| it.config_get(Default::default()).await)?)]
+        }
+    };
     consequences.iter().for_each(|it| eprintln!("Warning: {}", it.text));
     let is_accepted = if consequences.is_empty() || call.flags.bool(YES.name) {
         true
@@ -96,9 +102,20 @@ fn confirm(call: &Call, request: &ConfigSetRequest) -> Result<(), Failure> {
     is_accepted.then_some(()).ok_or_else(|| Failure::new(Exit::Error, why))
 }
 
-fn unknown(request: &ConfigSetRequest) -> ConfigConsequence {
+/// Release 0.1.4 has no preview, so any change that may be severe counts as that.
+fn guess(request: &ConfigSetRequest, present: &ConfigResponse) -> ConfigConsequence {
+    let may_lose = |name: &str, is_less: fn(&str, &str) -> bool| {
+        let values = present.members.iter().filter_map(|member| member.settings.get(name));
+        values.filter(|old| !old.is_empty()).any(|old| match request.set.get(name) {
+            Some(new) => is_less(new, old),
+            None => request.unset.iter().any(|it| it == name),
+        })
+    };
+    let is_severe = may_lose("backup-encrypt-to", |new, _| new.is_empty())
+        || may_lose("backup-keep-for", |new, old| {
+            parse_duration(new).ok() < parse_duration(old).ok()
+        });
     let text = "the endpoint runs an older release, which cannot say what this change destroys";
-    let is_severe = request.set.get("backup-encrypt-to").is_some_and(String::is_empty);
     message!(ConfigConsequence { text: text.to_owned(), is_severe: is_severe })
 }
 

@@ -167,6 +167,7 @@ pub(super) fn update_registry(
         settings.entry("backup-encrypt-to".into()).and_modify(|it| it.clone_from(&recipients));
         registry.flags.insert("backup-encrypt-to".into(), recipients);
     }
+    replace_leaked_recipients(site, registry, &mut settings);
     for (name, value) in config.live_settings() {
         let is_given = |it: &String| {
             *it == name || [it, &name].iter().all(|it| it.starts_with("auto-compaction-"))
@@ -183,11 +184,29 @@ pub(super) fn update_registry(
     settings
 }
 
+/// The backups may be from before `ca start` has replaced a leaked key. A machine that knows of the
+/// leak also knows the replacement.
+fn replace_leaked_recipients(site: &Site<'_>, registry: &Registry, settings: &mut MemberFlags) {
+    const NAME: &str = "backup-encrypt-to";
+    let leaked = site.directory.ca_state().map(|it| it.leaked_recipients).unwrap_or_default();
+    let is_leaked = |list: &String| list.split(',').any(|it| leaked.contains(it));
+    if !settings.get(NAME).or(registry.flags.get(NAME)).is_some_and(is_leaked) {
+        return;
+    }
+    match site.directory.cache().settings.remove(NAME).filter(|it| !it.is_empty() && !is_leaked(it))
+    {
+        Some(list) => _ = settings.insert(NAME.to_owned(), list),
+        None => eprintln!(
+            "Warning: a backup key has leaked; replace it with `etcdctl config set {NAME}`"
+        ),
+    }
+}
+
 pub(super) fn report_consequences(source: &Source) -> Result<(), String> {
     say("Former machines may have newer data. Before one joins, stop its member, and move its \
          data directory away.")?;
     if source.backup.number != source.newest.number || source.restore.time.is_some() {
-        say("Warning: later revocations, and changes to users and roles, may be undone.")?;
+        return say("Warning: later revocations, and changes to users and roles, may be undone.");
     }
-    Ok(())
+    say("Repeat the revocations and member removals from after this backup.")
 }

@@ -158,6 +158,8 @@ impl<'a> Site<'a> {
 
     /// Tells the operator that a repeated command changes nothing.
     pub(super) fn report_set_up(&self) -> Result<(), String> {
+        // Without this file, `credential` would make a new one.
+        self.directory.credential()?;
         let (credential, path) = (self.credential(None)?, self.configuration());
         self.warn_of_ignored(&self.given)?;
         say(&format!(

@@ -42,12 +42,18 @@ pub struct CaState {
     /// The members' own public keys whose peer connections were open when their CA was retired.
     /// Closing those would lose requests.
     pub spared_keys: BTreeSet<String>,
+    /// The members that had not followed by then. Their peers close the connections to them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub locked_out: BTreeSet<u64>,
     /// The [serial prefixes](serial_prefix) of the machines that were removed before the last step.
     /// This outlives a restore of an older registry.
     pub removed_machines: BTreeSet<String>,
     /// The backup recipients whose private keys have leaked. No CA key is encrypted to them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaked_recipients: BTreeSet<String>,
+    /// Whether a machine was removed during the last rotation, and so may have its new keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_machine: bool,
 }
 
 /// The steps of a CA rotation.
@@ -177,6 +183,6 @@ impl CaState {
     }
 
     fn advanced(&self, phase: RotationPhase) -> Self {
-        Self { version: self.version + 1, phase, ..self.clone() }
+        Self { version: self.version + 1, phase, locked_out: BTreeSet::new(), ..self.clone() }
     }
 }

@@ -288,8 +288,8 @@ impl Applicant {
         }
         machines::check_token(token_secret, registry).map_err(|_| {
             Status::unauthenticated(
-                "this machine has missed a CA rotation; run `etcdd join` on it with a new token \
-                 from `etcdctl token create`",
+                "this machine has missed a CA rotation, or has lost its certificates; run `etcdd \
+                 join` on it with a new token from `etcdctl token create`",
             )
         })
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use pki::CaState;
 use proto::autopilotpb::{CaRotateRequest, ConfigSetRequest, Machine};
 use proto::message;
 use tonic::Status;
@@ -45,26 +44,22 @@ impl Leaks {
             refuse("no scheduled backup is encrypted; pass only --leaked-backup-key")
         } else if next.is_empty() && !present.is_empty() {
             refuse("the scheduled backups need another key; add --new-backup-key")
-        } else if recipients.is_empty() && pilot.ca_state()?.leaked_recipients.is_empty() {
+        } else if recipients.is_empty() {
             refuse("this replaces no key; name the former one with --leaked-backup-key")
         } else {
             Ok(Self { machines, recipients, replacement: Some(next).filter(|it| *it != present) })
         }
     }
 
-    /// Whether the rotation with this state has begun after these leaks were shut out.
-    pub(crate) fn precede(&self, state: &CaState) -> bool {
-        self.machines.iter().all(|machine| state.excludes(&machine.hash))
-            && self.recipients.is_subset(&state.leaked_recipients)
-            && self.replacement.is_none()
-    }
-
     /// Removes the machines, and replaces the recipients. Returns a sentence for each step.
     pub(crate) async fn shut_out(&self, pilot: &Pilot) -> Result<Vec<String>, Status> {
         let mut notes = Vec::new();
         for machine in self.machines.iter().filter(|it| !it.is_revoked) {
-            machines::remove(pilot, machine).await?;
             let name = &machine.name;
+            machines::remove(pilot, machine).await.map_err(|status| {
+                let why = format!("cannot remove {name:?}, so no rotation has started");
+                Status::aborted(format!("{why}: {}. {}", status.message(), notes.join(" ")))
+            })?;
             notes.push(format!("Removed the machine {name:?}, and revoked its certificates."));
         }
         if let Some(next) = &self.replacement {
@@ -73,9 +68,29 @@ impl Leaks {
             let set = [(RECIPIENTS.to_owned(), list)].into();
             settings::set(pilot, &message!(ConfigSetRequest { set: set })).await?;
         }
-        notes.extend(self.recipients.iter().map(|it| format!("No backup gives the CAs to {it}.")));
+        if !self.recipients.is_empty() {
+            notes.push(
+                match pilot.requires_proofs() {
+                    true => {
+                        "No backup gives the CAs to a leaked key. Give your own backup timers \
+                         a new key, and an etcdctl after 0.1.4, or they save without the CAs."
+                    }
+                    false => {
+                        "Warning: until `etcdctl upgrade finish`, a manual backup can still \
+                          give the new CAs to a leaked key. Change your backup timers now."
+                    }
+                }
+                .to_owned(),
+            );
+        }
         Ok(notes)
     }
+}
+
+/// Whether a request names anything that has leaked.
+pub(crate) fn are_named(request: &CaRotateRequest) -> bool {
+    let lists = [&request.lost_machines, &request.leaked_recipients, &request.new_recipients];
+    lists.iter().any(|list| !list.is_empty())
 }
 
 /// The recipients to which any of these members encrypts its scheduled backups.
@@ -84,31 +99,32 @@ pub(crate) fn recipients(reports: &MemberReports) -> BTreeSet<String> {
     lists.flat_map(|list| list.split_terminator(',')).map(str::to_owned).collect()
 }
 
+/// The machines with these names or IDs. Those that are down come first, because a cluster refuses
+/// to remove a running voter while it needs that one.
 fn lost_machines(pilot: &Pilot, names: &[String]) -> Result<Vec<Machine>, Status> {
     let (registry, mut lost) = (pilot.cluster().0, Vec::new());
+    let runs = |it: &Machine| !it.is_revoked && pilot.is_connected(it.member);
     for name in names {
-        let named = Vec::from_iter(registry.machines.iter().filter(|it| it.name == *name));
-        let valid = named.iter().find(|it| !it.is_revoked);
-        let why = match (valid, &named[..]) {
-            _ if name.is_empty() || named.is_empty() => {
-                format!("no machine has the name {name:?}; see `etcdctl autopilot status`")
-            }
-            // The lost one may be the predecessor of a machine that has replaced it.
-            (Some(valid), [_, _, ..]) if pilot.is_connected(valid.member) => format!(
-                "a machine {name:?} was removed before, and its successor runs; omit the name, or \
-                 remove that member first if it is the lost one"
-            ),
-            (Some(valid), _) if Some(&valid.hash) == pilot.run.machine.as_ref() => {
-                format!(
-                    "{name:?} is the machine at this endpoint; run the command on another voter"
-                )
-            }
-            _ => {
-                lost.extend(named.into_iter().cloned());
-                continue;
-            }
+        let ids = |it: &Machine| [format!("{:x}", it.member), format!("{:.16}", it.hash)];
+        let is_named = |it: &&Machine| it.name == *name || ids(it).contains(name);
+        let named = Vec::from_iter(registry.machines.iter().filter(is_named).cloned());
+        let why = if name.is_empty() || named.is_empty() {
+            format!("no machine has the name {name:?}; see `etcdctl autopilot status`")
+        } else if named.len() > 1 && named.iter().any(runs) {
+            let line = |it: &Machine| {
+                let state = if runs(it) { "runs" } else { "has left" };
+                format!("\n  {:.16}: {state}, at {}", it.hash, it.peer_url)
+            };
+            let lines = String::from_iter(named.iter().map(line));
+            format!("several machines have had the name {name:?}; pass the lost one's ID:{lines}")
+        } else if named.iter().any(|it| Some(&it.hash) == pilot.run.machine.as_ref()) {
+            format!("{name:?} is the machine at this endpoint; run the command on another voter")
+        } else {
+            lost.extend(named);
+            continue;
         };
         return Err(Status::invalid_argument(why));
     }
+    lost.sort_by_key(runs);
     Ok(lost)
 }

@@ -63,8 +63,8 @@ pub(crate) struct MemberRun {
     pub(crate) machine: Option<String>,
     /// What the backup schedule needs an operator for.
     pub(crate) backup_problems: Mutex<Vec<BackupProblem>>,
-    /// Is held while the listeners get their rules.
-    pub(crate) revoking: Mutex<()>,
+    /// The version of the CAs that the listeners' rules follow. It is locked while they change.
+    pub(crate) enforced_ca_version: Mutex<u64>,
     registry_timer: Mutex<VersionTimer>,
 }
 
@@ -149,7 +149,7 @@ impl Pilot {
             peer_keys,
             machine,
             backup_problems,
-            revoking: Mutex::default(),
+            enforced_ca_version: Mutex::default(),
             registry_timer,
         });
         Self { handle: handle.clone(), config: Arc::new(config.clone()), run, listeners }

@@ -40,7 +40,9 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     if !selector.is_serial {
         pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)?;
     } else if unlisted.is_empty() && selector.is_missing_from(&registry) {
-        if registry.certificates.iter().any(is_part) {
+        if SERIAL_DIGITS.contains(&selector.serial.len())
+            && registry.certificates.iter().any(is_part)
+        {
             return Err(Status::invalid_argument("this is only a part of a listed serial number"));
         }
         // It may be from after a restored backup. A record without a user stands for it.
@@ -53,6 +55,9 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     info!("name" = name, "known" = certificates.len(), "revoked certificates");
 
     let mut warnings = remaining_access(&pilot.cluster().0, &selector, &certificates);
+    if pilot.handle.peek(|state| state.auth.password(name).is_ok_and(|it| !it.is_empty())) {
+        warnings.push("the user's password still works; see `etcdctl user passwd`".to_owned());
+    }
     if !can_revoke_unlisted && !selector.is_serial && !certificates.is_empty() {
         warnings.push(format!("{BEFORE_UPGRADE}; repeat this command afterwards"));
     }

@@ -48,14 +48,17 @@ pub(crate) async fn rotate(
         (Step::Reissue, RotationPhase::Trusting) | (Step::Finish, RotationPhase::Reissuing) => {
             advance(pilot, state, request).await?
         }
-        (Step::Abort, RotationPhase::Trusting) => abort(pilot, state, request).await?,
+        (Step::Abort, RotationPhase::Trusting) => {
+            abort(pilot, state, request).await?;
+            notes.push("The old CAs stay, so a leaked key of theirs still grants access.".into());
+        }
         (Step::Start, _) if !is_same_ca => {
             return refuse("a rotation to another CA is in progress; finish or abort it first");
         }
-        (Step::Start, _) if !Leaks::of(pilot, request).await?.precede(state) => {
+        (Step::Start, _) if leaks::are_named(request) => {
             return refuse(
-                "a rotation is in progress, and its keys may have leaked too; finish or abort it, \
-                 and then repeat this command",
+                "a rotation is in progress, and its keys may have leaked too; unless this same \
+                 command has started it, finish or abort it, and then repeat this command",
             );
         }
         (Step::Start, _) | (Step::Reissue, RotationPhase::Reissuing) => {}
@@ -82,14 +85,19 @@ pub(crate) async fn rotate(
     let state = pilot.ca_state()?;
     let mut response = described(pilot, &state, &await_members(pilot, &state).await)?;
     response.notes = notes;
-    if !pilot.requires_proofs() && request.step() != Step::Abort {
-        response.warnings.push(
-            "until `etcdctl upgrade finish`, a copy of a machine's files still gets the new keys, \
-             unless you remove that machine"
-                .to_owned(),
-        );
+    if request.step() != Step::Abort {
+        response.warnings = remaining_access(pilot, &state);
     }
     Ok(response)
+}
+
+fn remaining_access(pilot: &Pilot, state: &CaState) -> Vec<String> {
+    let old_members = "until `etcdctl upgrade finish`, a copy of a machine's files still gets the \
+        new keys, unless you remove that machine";
+    let removal = "a machine was removed during this rotation, and may have the new keys; unless \
+        you trust it, rotate again";
+    let warnings = [(!pilot.requires_proofs(), old_members), (state.has_lost_machine, removal)];
+    warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect()
 }
 
 /// Returns what it has done about the leaks.
@@ -158,7 +166,7 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
         )));
     }
     let (is_last, new_id) = (state.phase == RotationPhase::Reissuing, signer_id(state)?);
-    let next = if is_last { state.concluded(spared_keys(&reports)) } else { state.reissuing() };
+    let next = if is_last { concluded(state, &reports) } else { state.reissuing() };
     let change = |registry: &mut Registry| {
         // Tokens name the old peer CA, or the holder of an old key may have created them.
         registry.tokens.clear();
@@ -182,7 +190,8 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
         let why = "still has certificates from the new CAs; see its log, and repeat this command";
         return Err(Status::aborted(format!("member {} {why}", label(member))));
     }
-    let new_id = signer_id(state)?;
+    let (new_id, mut next) = (signer_id(state)?, concluded(state, &reports));
+    next.spared_keys.extend(state.spared_keys.clone());
     let change = |registry: &mut Registry| {
         if let Some(moved) =
             registry.certificates_in_use().find(|it| it.ca == new_id && !request.force)
@@ -193,8 +202,7 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
         expire(registry, |ca| ca == new_id);
         Ok(())
     };
-    commit(pilot, state, &state.concluded(&state.spared_keys | &spared_keys(&reports)), change)
-        .await
+    commit(pilot, state, &next, change).await
 }
 
 async fn commit(
@@ -210,6 +218,8 @@ async fn commit(
         let mut next = next.clone();
         let removed = registry.machines.iter().filter(|it| !is_valid(it, registry, members));
         next.removed_machines.extend(removed.map(|it| pki::serial_prefix(&it.hash)));
+        next.has_lost_machine = present.next.is_some()
+            && (present.has_lost_machine || next.removed_machines != present.removed_machines);
         registry.ca_state = json(&next);
         change(registry)
     });
@@ -260,10 +270,19 @@ fn delay(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'st
     }
 }
 
-fn spared_keys(reports: &MemberReports) -> BTreeSet<String> {
-    let received = || reports.iter().flat_map(|(_, report)| report);
-    let connected = received().flat_map(|report| &report.peer_keys);
-    connected.filter(|key| received().any(|it| it.own_keys.contains(*key))).cloned().collect()
+/// The state after a rotation, which spares the open peer connections. A member that has not
+/// followed loses its connections, or it would look healthy and get data until a peer restarts.
+fn concluded(state: &CaState, reports: &MemberReports) -> CaState {
+    let (mut ready, mut locked_out) = (Vec::new(), BTreeSet::new());
+    for (member, report) in reports {
+        match report {
+            Ok(report) if delay(state, member, report).is_none() => ready.push(report),
+            _ => _ = locked_out.insert(member.id),
+        }
+    }
+    let connected = reports.iter().flat_map(|(_, it)| it).flat_map(|report| &report.peer_keys);
+    let spared = connected.filter(|key| ready.iter().any(|it| it.own_keys.contains(*key)));
+    CaState { locked_out, ..state.concluded(spared.cloned().collect()) }
 }
 
 fn described(

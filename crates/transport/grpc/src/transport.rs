@@ -96,6 +96,10 @@ impl Transport for Grpc {
         self.peers.connected(peer)
     }
 
+    fn redial(&self, peer: NodeId) {
+        self.peers.redial(peer);
+    }
+
     fn reports_connections(&self) -> bool {
         true
     }

@@ -110,6 +110,10 @@ impl Transport for Quic {
         self.peers.connected(peer)
     }
 
+    fn redial(&self, peer: NodeId) {
+        self.peers.redial(peer);
+    }
+
     fn reports_connections(&self) -> bool {
         true
     }

@@ -8,13 +8,16 @@ use std::process::Command;
 use age::secrecy::ExposeSecret;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use harness::READY_LINE;
+use harness::{READY_LINE, until};
 use integration::{Machine, PATIENCE};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::identities::{Identity, exchange};
-use super::{check_fails, converse, put_and_wait_for_backup, remarks, three_machines};
+use super::{
+    check_fails, converse, is_stored, put_and_wait_for_backup, remarks, three_machines,
+    wait_for_line, wait_for_roles,
+};
 
 /// The request for certificates that a copy of a machine's directory can make.
 pub(super) struct StolenDisk(String);
@@ -127,7 +130,6 @@ fn ca_start_asks_what_has_leaked_and_shuts_that_out_first() {
     let (has_started, shown) = converse(&etcdctl, "ca start", &["c", &leaked, &new.recipient()]);
     assert!(has_started && shown.contains("Removed the machine \"c\""), "{shown}");
     assert!(!disk.gets_certificates(&a) && etcdctl.json(&["token", "list"]) == json!([]));
-    remarks(&etcdctl, &format!("ca start --lost-machine=c --new-backup-key={}", new.recipient()));
     check_fails(&etcdctl, "ca start --lost-machine=b", "may have leaked too");
     check_fails(&etcdctl, "config unset backup-encrypt-to", "has leaked");
     let by_timer = a.folder.path().join("timer");
@@ -151,4 +153,56 @@ fn a_read_replica_finds_a_voter_for_an_encrypted_backup() {
         &key.recipient(),
     ]);
     assert!(key.reveals_key_of(&a, &target));
+}
+
+#[test]
+fn a_machine_that_leaves_during_a_rotation_needs_another_one() {
+    let ([a, _b, mut c], token) = three_machines(&[]);
+    let etcdctl = a.etcdctl();
+    let id = etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
+    etcdctl.run(&["ca", "start"]);
+    fs::remove_dir_all(c.stop().file("")).unwrap();
+    let said = remarks(&etcdctl, &format!("member remove {}", id.as_str().unwrap()));
+    assert!(said.contains("keys of the present rotation"), "{said}");
+    c.spawn(&["join", &token]).wait_for(READY_LINE);
+    wait_for_roles(&etcdctl, "a b c", "");
+    etcdctl.run(&["ca", "reissue"]);
+    check_fails(&etcdctl, "ca start --lost-machine=c", "may have leaked too");
+    assert!(remarks(&etcdctl, "ca finish").contains("rotate again"));
+
+    let choice = etcdctl.attempt(&["ca", "start", "--lost-machine=c"]).unwrap_err();
+    let former = choice.lines().find_map(|it| it.trim().split_once(": has left")).expect(&choice).0;
+    assert_eq!(remarks(&etcdctl, &format!("ca start --lost-machine={former}")), "");
+    wait_for_roles(&etcdctl, "a b c", "");
+}
+
+#[test]
+fn a_running_member_that_is_forced_out_does_not_look_healthy() {
+    let ([a, _b, c], _) = three_machines(&[]);
+    let etcdctl = a.etcdctl();
+    // No file can replace a directory, so the member cannot follow.
+    fs::create_dir(c.file("ca.json.part")).unwrap();
+    for step in ["start", "reissue", "finish"] {
+        etcdctl.run(&["ca", step, "--force"]);
+    }
+    wait_for_line(&etcdctl, &["autopilot", "status"], &[" c ", "silent"]);
+    let drain = etcdctl.attempt(&["member", "drain", "b"]).unwrap_err();
+    assert!(drain.contains("would cost the quorum"), "{drain}");
+}
+
+#[test]
+fn a_restore_does_not_return_to_a_leaked_key() {
+    let ([old, new], mut a) = ([(); 2].map(|()| BackupKey::generate()), Machine::new("a"));
+    let folders = [(); 2].map(|()| TempDir::new().unwrap());
+    let [target, other] = folders.each_ref().map(|it| it.path().to_str().unwrap());
+    a.init(&["--", "--backup-target", target, "--backup-encrypt-to", &old.recipient()]);
+    let (etcdctl, identity) = (a.etcdctl(), a.folder.path().join("identity"));
+    wait_for_line(&etcdctl, &["backup", "list", target], &["encrypted"]);
+    etcdctl.run(&["ca", "start", "--new-backup-key", &new.recipient()]);
+    until("the setting", || is_stored(&a.file("cluster.json"), &new.recipient()));
+    fs::remove_dir_all(a.stop().file("data")).unwrap();
+    fs::write(&identity, old.private()).unwrap();
+    let identity = identity.to_str().unwrap();
+    a.init(&["--restore", target, "--identity-file", identity, "--", "--backup-target", other]);
+    until("a backup", || new.reveals_key_of(&a, folders[1].path()));
 }

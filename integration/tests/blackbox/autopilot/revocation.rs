@@ -14,6 +14,8 @@ fn each_command_names_the_certificates_that_it_has_ended() {
     let ([a, b, mut c], _) = three_machines(&[]);
     let (etcdctl, first) = (a.etcdctl(), Identity::issue(&a, "al", &["--prefix=app/"]).serial());
     let second = Identity::issue(&a, "al", &[]);
+    etcdctl.run(&["user", "add", "bo:secret"]);
+    check_fails(&etcdctl, "cert revoke bo", "password still works");
     let mistyped = format!("5{}", &second.serial()[1..]);
     for _ in 0..2 {
         let output = etcdctl.output(&["cert", "revoke", &mistyped], "");

@@ -342,6 +342,9 @@ fn a_cluster_of_release_0_1_4_keeps_its_clients_and_then_locks_out_an_old_disk()
     }
     cert_issue(&machines[0], "user", &["--prefix=app/"]);
     assert!(remarks(&etcdctl, "cert revoke user").contains("older release"));
+    let target = format!("backup-target={}", machines[0].folder.path().display());
+    etcdctl.run(&["config", "set", &target, "backup-keep-for=2h"]);
+    check_fails(&etcdctl, "config set backup-keep-for=1h", "pass --yes");
     let user = Identity::issue(&machines[0], "user", &[]);
     for at in 0..3 {
         let [mut upgraded, one, other] = machines;

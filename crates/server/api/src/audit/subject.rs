@@ -251,7 +251,12 @@ subjects! {
     Always autopilotpb::CertIssueRequest => subject.text("target_user", &it.user);
     Always autopilotpb::RevokeRequest
         => (it.name.len() <= REVOKED_BYTES_MAX).then(|| subject.text("revoked", &it.name));
-    Always autopilotpb::CaRotateRequest => subject.word("action", it.step().as_str_name());
+    Always autopilotpb::CaRotateRequest => {
+        subject.word("action", it.step().as_str_name());
+        subject.text("lost_machines", it.lost_machines.join(","));
+        subject.text("leaked_recipients", it.leaked_recipients.join(","));
+        subject.text("new_recipients", it.new_recipients.join(","))
+    };
     Always autopilotpb::ConfigSetRequest => {
         let unset = it.unset.iter().filter_map(|name| name.split('=').next());
         subject.text("set", Vec::from_iter(it.set.keys().cloned()).join(","));

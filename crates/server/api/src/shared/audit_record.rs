@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use proto::autopilotpb::CertIssueResponse;
 use proto::{Reason, etcdserverpb as pb, spliced, v3electionpb, v3lockpb};
 use services::v2::Failure;
 use services::{Caller, SplicedRange};
@@ -125,6 +126,10 @@ impl<'a> AuditRecord<'a> {
             subject.keys.iter_mut().for_each(|access| access.deleted = Some(response.deleted));
         } else if let Some(response) = response.downcast_ref::<pb::LeaseGrantResponse>() {
             subject.lease(response.id);
+        } else if let Some(CertIssueResponse { certificate: Some(issued), .. }) =
+            response.downcast_ref()
+        {
+            subject.text("serial", &issued.serial);
         } else if let Some(pb::MemberAddResponse { member: Some(added), .. }) =
             response.downcast_ref()
         {
