@@ -54,7 +54,10 @@ pub(super) fn revoke_certificate(call: &Call) -> Result<(), Failure> {
     };
     let objects = Vec::from_iter(certificates.iter().map(object));
     let json = json!({ "revoked": count, "certificates": objects });
-    show(call, &listing(certificates), &json)
+    // Scripts compare the released output, so the list goes to standard error.
+    let listing = listing(certificates);
+    let (summary, list) = listing.split_once('\n').expect("there is a certificate");
+    show(call, summary, &json).inspect(|()| eprintln!("{list}"))
 }
 
 impl Before {

@@ -194,7 +194,7 @@ impl World {
         let mistyped =
             format!("{}{}", if serial.starts_with('7') { '6' } else { '7' }, &serial[1..]);
         check_fails(&etcdctl, &format!("cert revoke {mistyped}"), "no known certificate");
-        match etcdctl.attempt(&["cert", "revoke", &serial]) {
+        match etcdctl.attempt(&["cert", "revoke", &serial, "-wjson"]) {
             Ok(said) => assert!(said.contains(&serial), "{said}"),
             Err(error) => assert!(error.contains("no known certificate"), "{error}"),
         }
