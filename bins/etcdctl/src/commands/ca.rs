@@ -144,12 +144,9 @@ fn rotate(call: &Call, step: Step) -> Result<(), Failure> {
         (Step::Finish, "reissuing") => confirm_unverified(call, &before)?,
         _ => {}
     }
-    let has_leaks = [&request.lost_machines, &request.leaked_recipients, &request.new_recipients]
-        .iter()
-        .any(|list| !list.is_empty());
     let rotate = async |client: &Client| {
         // An older release would ignore these fields. A replica passes the call on to a voter.
-        match has_leaks && !client.ca_status(Default::default()).await?.handles_leaks {
+        match request.names_leaks() && !client.ca_status(Default::default()).await?.handles_leaks {
             true => Ok(None),
             false => client.ca_rotate(request.clone()).await.map(Some),
         }

@@ -54,6 +54,9 @@ pub struct CaState {
     /// Whether a machine was removed during the last rotation, and so may have its new keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_lost_machine: bool,
+    /// Whether machines may have certificates from the new CAs, although that step was undone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_reissued: bool,
 }
 
 /// The steps of a CA rotation.
@@ -85,7 +88,7 @@ impl CaState {
     /// The state in which machines return to the old CAs. Both stay trusted.
     #[must_use]
     pub fn reverted(&self) -> Self {
-        self.advanced(RotationPhase::Trusting)
+        Self { has_reissued: true, ..self.advanced(RotationPhase::Trusting) }
     }
 
     /// The state without the old CAs, or without the new ones if machines do not use them yet.
@@ -183,6 +186,7 @@ impl CaState {
     }
 
     fn advanced(&self, phase: RotationPhase) -> Self {
-        Self { version: self.version + 1, phase, locked_out: BTreeSet::new(), ..self.clone() }
+        let (version, locked_out) = (self.version + 1, BTreeSet::new());
+        Self { version, phase, locked_out, has_reissued: false, ..self.clone() }
     }
 }

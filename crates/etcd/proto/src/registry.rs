@@ -4,7 +4,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::autopilotpb::{Certificate, Registry, Token};
+use crate::autopilotpb::{CaRotateRequest, Certificate, Registry, Token};
+
+/// Short-lived users must not fill the registry.
+const REVOKED_USERS_MAX: usize = 500;
 
 impl Registry {
     /// The limit of the encoding. Each change is an entry with the whole registry. This is enough
@@ -32,6 +35,25 @@ impl Registry {
         valid.filter(move |it| !replaced.contains(&it.serial))
     }
 
+    /// Revokes the certificates that a user has got until now. Returns the name whose revocation
+    /// this has displaced: the oldest that is not a user, whose certificates have no rights anyway.
+    #[doc(hidden)]
+    pub fn revoke_user(
+        &mut self,
+        user: &str,
+        now_s: i64,
+        is_user: impl Fn(&str) -> bool,
+    ) -> Option<String> {
+        let users = &mut self.revoked_users;
+        users.entry(user.into()).and_modify(|time| *time = now_s.max(*time)).or_insert(now_s);
+        if users.len() <= REVOKED_USERS_MAX {
+            return None;
+        }
+        let others = users.iter().filter(|(name, _)| *name != user);
+        let displaced = others.min_by_key(|(name, time)| (is_user(name), **time))?.0.clone();
+        users.remove_entry(&displaced).map(|(name, _)| name)
+    }
+
     /// The registry of a cluster that is restored from this one; `None` if nothing remains.
     #[must_use]
     pub fn for_snapshot(&self) -> Option<Self> {
@@ -45,6 +67,16 @@ impl Registry {
             ..self.clone()
         };
         (kept != Self { version: self.version, ..Self::default() }).then_some(kept)
+    }
+}
+
+impl CaRotateRequest {
+    /// Whether it names a lost machine or a backup key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn names_leaks(&self) -> bool {
+        let lists = [&self.lost_machines, &self.leaked_recipients, &self.new_recipients];
+        lists.iter().any(|list| !list.is_empty())
     }
 }
 
@@ -69,6 +101,15 @@ impl Token {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mistyped_and_deleted_names_do_not_displace_the_revocation_of_a_user() {
+        let (mut registry, is_user) = (Registry::default(), |name: &str| name == "al");
+        assert_eq!(registry.revoke_user("al", 0, is_user), None);
+        let revoke = |at: i64| registry.revoke_user(&alloc::format!("typo{at}"), at, is_user);
+        assert_eq!(Vec::from_iter((1..=501).filter_map(revoke)), ["typo1", "typo2"]);
+        assert_eq!(registry.revoke_user("bo", 0, |name| name != "bo").as_deref(), Some("al"));
+    }
 
     #[test]
     fn a_renewal_replaces_a_certificate_only_when_its_file_was_written() {

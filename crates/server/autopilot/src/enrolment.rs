@@ -281,7 +281,7 @@ impl Applicant {
     ) -> Result<(), Status> {
         let state = pilot.ca_state()?;
         if !state.has_rotated()
-            || !pilot.requires_proofs()
+            || !pilot.can_exclude_leaks()
             || self.proofs.iter().any(|proof| proof.is_valid(&self.credential, &state))
         {
             return Ok(());

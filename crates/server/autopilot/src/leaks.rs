@@ -70,7 +70,7 @@ impl Leaks {
         }
         if !self.recipients.is_empty() {
             notes.push(
-                match pilot.requires_proofs() {
+                match pilot.can_exclude_leaks() {
                     true => {
                         "No backup gives the CAs to a leaked key. Give your own backup timers \
                          a new key, and an etcdctl after 0.1.4, or they save without the CAs."
@@ -85,12 +85,6 @@ impl Leaks {
         }
         Ok(notes)
     }
-}
-
-/// Whether a request names anything that has leaked.
-pub(crate) fn are_named(request: &CaRotateRequest) -> bool {
-    let lists = [&request.lost_machines, &request.leaked_recipients, &request.new_recipients];
-    lists.iter().any(|list| !list.is_empty())
 }
 
 /// The recipients to which any of these members encrypts its scheduled backups.

@@ -300,8 +300,8 @@ impl Pilot {
         self.handle.peek(|state| state.level >= Level::SHARED_SETTINGS)
     }
 
-    /// Whether all members send and check a [`pki::KeyProof`].
-    pub(crate) fn requires_proofs(&self) -> bool {
+    /// Whether all members send and check a [`pki::KeyProof`], and remember leaked backup keys.
+    pub(crate) fn can_exclude_leaks(&self) -> bool {
         self.handle.peek(|state| state.level >= Level::KEY_PROOFS)
     }
 

@@ -55,7 +55,7 @@ pub(crate) async fn rotate(
         (Step::Start, _) if !is_same_ca => {
             return refuse("a rotation to another CA is in progress; finish or abort it first");
         }
-        (Step::Start, _) if leaks::are_named(request) => {
+        (Step::Start, _) if request.names_leaks() => {
             return refuse(
                 "a rotation is in progress, and its keys may have leaked too; unless this same \
                  command has started it, finish or abort it, and then repeat this command",
@@ -96,7 +96,7 @@ fn remaining_access(pilot: &Pilot, state: &CaState) -> Vec<String> {
         new keys, unless you remove that machine";
     let removal = "a machine was removed during this rotation, and may have the new keys; unless \
         you trust it, rotate again";
-    let warnings = [(!pilot.requires_proofs(), old_members), (state.has_lost_machine, removal)];
+    let warnings = [(!pilot.can_exclude_leaks(), old_members), (state.has_lost_machine, removal)];
     warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect()
 }
 
@@ -188,6 +188,12 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
     );
     if let Some((member, _)) = late.iter().find(|(it, _)| !it.is_learner || !request.force) {
         let why = "still has certificates from the new CAs; see its log, and repeat this command";
+        return Err(Status::aborted(format!("member {} {why}", label(member))));
+    }
+    let silent = reports.iter().find(|(_, report)| report.is_err());
+    if let Some((member, _)) = silent.filter(|_| state.has_reissued && !request.force) {
+        let why = "does not respond, and may have certificates from the new CAs; start it, or \
+                   --force locks it out until it joins with a new token";
         return Err(Status::aborted(format!("member {} {why}", label(member))));
     }
     let (new_id, mut next) = (signer_id(state)?, concluded(state, &reports));

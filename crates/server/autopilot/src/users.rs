@@ -202,3 +202,30 @@ fn renewable(
         "certificate {serial} {why}; to replace it, omit --renew"
     )))
 }
+
+#[cfg(test)]
+mod tests {
+    use pki::{Authorities, Keyring};
+
+    use super::*;
+
+    #[test]
+    fn a_rotation_starts_only_if_each_certificate_can_be_renewed() {
+        let [old, new] =
+            [(); 2].map(|()| Keyring::from(Authorities::generate(None).unwrap()).state);
+        let (started, mut registry) = (old.trusting(new.current), Registry::default());
+        // These have no name, so a record is needed to revoke each one.
+        let certificate = |number: usize| {
+            let (serial, user) = (pki::new_user_serial(), format!("{number:064}"));
+            message!(Certificate { serial: serial, user: user, is_anonymous: true })
+        };
+        registry.certificates.extend((0..500).map(certificate));
+        check_room_to_rotate(&registry, &started).unwrap();
+        registry.certificates.extend((500..1_500).map(certificate));
+        check_room(&registry).unwrap();
+        let refusal = check_room_to_rotate(&registry, &started).unwrap_err();
+        assert!(refusal.message().contains("no room to renew 1500"), "{refusal}");
+        registry.certificates.iter_mut().for_each(|it| it.is_anonymous = false);
+        check_room_to_rotate(&registry, &started).unwrap();
+    }
+}

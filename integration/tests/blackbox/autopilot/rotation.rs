@@ -282,7 +282,7 @@ fn an_expired_ca_is_replaced_on_one_voter() {
 
 #[test]
 fn a_reissue_is_undone_without_a_failed_request() {
-    let ([a, b, c], _) = three_machines(&[]);
+    let ([a, b, mut c], _) = three_machines(&[]);
     let (etcdctl, old_ca) = (a.etcdctl(), fs::read_to_string(a.file("ca.crt")).unwrap());
     cert_issue(&a, "user", &["--prefix=app/"]);
     etcdctl.run(&["ca", "start"]);
@@ -300,6 +300,9 @@ fn a_reissue_is_undone_without_a_failed_request() {
         assert!(remarks(&etcdctl, "ca abort").contains("return to the old CAs"));
         assert!([&a, &b, &c].iter().all(|it| stale.can_put(it) && user.can_put(it)));
     });
+    c.stop();
+    check_fails(&etcdctl, "ca abort", "member c does not respond, and may have certificates");
+    c.spawn(&["join"]).wait_for(READY_LINE);
     check_fails(&etcdctl, "ca abort", "has a certificate from the new CA");
     etcdctl.run(&["ca", "abort", "--force"]);
     assert!(Identity::issue(&a, "user", &["--renew"]).can_put(&c));

@@ -24,9 +24,6 @@ use crate::error::Error;
 /// succeeded, so this many machines can join at the same moment.
 const ATTEMPTS_MAX: usize = 32;
 
-/// Short-lived users must not fill the registry.
-const REVOKED_USERS_MAX: usize = 500;
-
 #[doc(hidden)]
 impl Handle {
     /// Lets `change` edit the newest registry, and stores the result unless `change` fails or
@@ -70,13 +67,11 @@ impl Handle {
             return Ok(());
         }
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        let auth = self.peek(|state| Arc::clone(&state.auth));
         let changed = self.change_registry(|registry, _| {
-            let users = &mut registry.revoked_users;
-            users.entry(user.to_owned()).and_modify(|time| *time = now.max(*time)).or_insert(now);
-            let oldest = users.iter().min_by_key(|(_, time)| **time).map(|(name, _)| name.clone());
-            if let Some(oldest) = oldest.filter(|_| users.len() > REVOKED_USERS_MAX) {
-                warn!("user-name" = oldest, "forgetting that unlisted certificates are revoked");
-                users.remove(&oldest);
+            let exists = |name: &str| auth.users().any(|it| it == name);
+            if let Some(name) = registry.revoke_user(user, now, exists) {
+                warn!("user-name" = name, "forgetting that unlisted certificates are revoked");
             }
             Ok(())
         });
