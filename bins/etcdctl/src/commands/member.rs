@@ -4,7 +4,7 @@ use client::{Code, Consistency, Error, Role};
 use go::{Base, parse_uint, quote};
 use urls::Url;
 
-use super::revocation::Before;
+use super::revocation::with_report;
 use crate::call::Call;
 use crate::commands::text;
 use crate::failure::{Exit, Failure};
@@ -60,14 +60,12 @@ pub(crate) fn promote(call: &Call) -> Result<(), Failure> {
 
 pub(crate) fn remove(call: &Call) -> Result<(), Failure> {
     let id = member_id(call)?;
-    let before = Before::read(call)?;
-    let response = call.answer(call.client()?.member_remove(id))?;
-    call.show(Answer::MemberRemove(&response, id))?;
-    if let Some(before) = before {
-        let by = response.header.unwrap_or_default().member_id;
-        eprintln!("{}", before.removal_report(call, id, by)?);
-    }
-    Ok(())
+    let remove = || {
+        let response = call.answer(call.client()?.member_remove(id))?;
+        call.show(Answer::MemberRemove(&response, id))?;
+        Ok(response.header.unwrap_or_default().member_id)
+    };
+    with_report(call, remove, |before, by| before.removal_report(call, id, by))
 }
 
 pub(crate) fn repair(call: &Call) -> Result<(), Failure> {

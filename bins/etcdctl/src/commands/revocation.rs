@@ -5,12 +5,12 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use client::{Code, Error};
+use client::{Client, Code, Error};
 use proto::autopilotpb::{Certificate, Machine, MemberStatus, Registry, RevokeRequest};
 use proto::message;
 use serde_json::json;
 
-use super::autopilot::{ask, ask_if_known, attempt, show, time};
+use super::autopilot::{ask, ask_if_known, show, time};
 use crate::call::Call;
 use crate::commands::exact_name;
 use crate::failure::{Exit, Failure};
@@ -27,6 +27,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub(super) struct Before {
     registry: Registry,
     members: Vec<MemberStatus>,
+    level: u32,
 }
 
 pub(super) fn revoke_certificate(call: &Call) -> Result<(), Failure> {
@@ -60,43 +61,53 @@ pub(super) fn revoke_certificate(call: &Call) -> Result<(), Failure> {
     show(call, summary, &json).inspect(|()| eprintln!("{list}"))
 }
 
+/// Runs `command`, and then prints the report that `describe` makes of its result. Only clusters
+/// from `etcdd init` have one.
+pub(super) fn with_report<T>(
+    call: &Call,
+    command: impl FnOnce() -> Result<T, Failure>,
+    describe: impl FnOnce(&Before, T) -> Result<String, Failure>,
+) -> Result<(), Failure> {
+    let before = match call.settings()?.tls {
+        Some(_) => call.wait(Before::read(&call.client()?))?,
+        None => Ok(None),
+    };
+    let outcome = command()?;
+    match before {
+        Ok(Some(before)) => eprintln!("{}", describe(&before, outcome)?),
+        Ok(None) | Err(Error::Refused { code: Code::Unimplemented, .. }) => {}
+        Err(error) => eprintln!("Warning: cannot say which certificates this has ended: {error}"),
+    }
+    Ok(())
+}
+
 impl Before {
-    /// `None` for other clusters, and if the command itself is going to fail.
-    pub(super) fn read(call: &Call) -> Result<Option<Self>, Failure> {
-        if call.settings()?.tls.is_none() {
+    async fn read(client: &Client) -> Result<Option<Self>, Error> {
+        let status = client.autopilot_status(Default::default()).await?;
+        let Some(registry) = status.registry.filter(|it| !it.machines.is_empty()) else {
             return Ok(None);
-        }
-        let status = match call.wait(call.client()?.autopilot_status(Default::default()))? {
-            Ok(status) => status,
-            Err(Error::Refused { code: Code::Unavailable, message, .. }) => {
-                eprintln!("Warning: cannot list the certificates that this ends: {message}");
-                return Ok(None);
-            }
-            Err(_) => return Ok(None),
         };
-        let registry = status.registry.filter(|it| !it.machines.is_empty());
-        Ok(registry.map(|registry| Self { registry, members: status.members }))
+        let level = client.upgrade_status().await?.level;
+        Ok(Some(Self { registry, members: status.members, level }))
     }
 
     /// What to say once this user is deleted.
-    pub(super) fn user_report(&self, call: &Call, user: &str) -> Result<String, Failure> {
-        let level = attempt(call, async |client| client.upgrade_status().await)?;
-        if level.is_ok_and(|status| status.level < REVOKING_LEVEL) {
-            return Ok(
-                "Warning: until `etcdctl upgrade finish`, this revokes no certificate, and a \
-                       new user with this name gets them; run `etcdctl cert revoke` for the user"
-                    .to_owned(),
-            );
+    pub(super) fn user_report(&self, user: &str) -> String {
+        if self.level < REVOKING_LEVEL {
+            return "Warning: until `etcdctl upgrade finish`, this revokes no certificate, and a \
+                    new user with this name gets them; run `etcdctl cert revoke` for the user"
+                .to_owned();
         }
         let own = self.registry.certificates.iter().filter(|it| it.user == user);
         let (labelled, named): (Vec<_>, Vec<_>) = own.cloned().partition(|it| it.is_anonymous);
-        let mut text =
-            listing(&named) + "\nEarlier certificates that are not listed are revoked too.";
+        let mut text = listing(&named)
+            + "\nEarlier certificates that are not listed are revoked too.\nAs with etcd, a watch \
+               that was opened with the user's password continues until its connection ends.";
         for it in labelled.iter().filter(|it| !it.is_revoked) {
             let why = "has no common name, and stays valid until `etcdctl cert revoke`";
             text += &format!("\nWarning: certificate {} {why}", it.serial);
         }
-        Ok(text + &self.silent_members(0))
+        text + &self.silent_members(0)
     }
 
     /// What to say about the removal of this member, which the member `by` has confirmed.

@@ -1,6 +1,6 @@
 //! `user`: adds, changes, lists and deletes users.
 
-use super::revocation::Before;
+use super::revocation::with_report;
 use crate::call::Call;
 use crate::commands::exact_name;
 use crate::failure::{Exit, Failure, write_out};
@@ -35,11 +35,11 @@ pub(crate) fn add(call: &Call) -> Result<(), Failure> {
 
 pub(crate) fn delete(call: &Call) -> Result<(), Failure> {
     let name = name(call, "delete")?;
-    let report = Before::read(call)?.map(|before| before.user_report(call, &name)).transpose()?;
-    let response = call.answer(call.client()?.user_delete(&name))?;
-    call.show(Answer::Changed(response.header, format!("User {name} deleted").as_bytes()))?;
-    report.inspect(|report| eprintln!("{report}"));
-    Ok(())
+    let delete = || {
+        let response = call.answer(call.client()?.user_delete(&name))?;
+        call.show(Answer::Changed(response.header, format!("User {name} deleted").as_bytes()))
+    };
+    with_report(call, delete, |before, ()| Ok(before.user_report(&name)))
 }
 
 pub(crate) fn get(call: &Call) -> Result<(), Failure> {
