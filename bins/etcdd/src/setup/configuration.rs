@@ -86,6 +86,14 @@ impl Loader {
         self.directory.file(MachineDir::CONFIGURATION)
     }
 
+    /// What to do if the machine was set up, but its own file is gone.
+    pub(super) fn lost_file_advice(&self) -> Option<String> {
+        let (path, original) = (self.path(), self.directory.file(ORIGINAL));
+        (!path.exists() && original.exists()).then(|| {
+            format!("{} is missing; restore it from {}", path.display(), original.display())
+        })
+    }
+
     /// All variables of the member.
     pub(super) fn variables(&self) -> Result<Variables, String> {
         Ok(self.base.clone().into_iter().chain(self.own_variables()?).collect())

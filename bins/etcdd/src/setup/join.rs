@@ -46,7 +46,10 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         ([], true) => {
             patiently(deadline, async || Ok(pki::read(file)?)).await.map_err(described)?.parse()?
         }
-        _ => return Err("join needs one token or --token-file; see `etcdctl token create`".into()),
+        _ => {
+            let why = "join needs one token or --token-file; see `etcdctl token create`";
+            return Err(site.loader.lost_file_advice().unwrap_or(why.to_owned()));
+        }
     };
     let has_missed_rotation = check_cluster(site, &token, deadline).await?;
     if is_set_up {

@@ -4,8 +4,9 @@
 
 use std::net::IpAddr;
 
+use autopilot::certificates;
 use autopilot::enrolment::{self, EnrolmentError, MoveStep};
-use autopilot::{certificates, reachability};
+use autopilot::reachability::{self, NotTried};
 use cmdline::flags::{Flag, FlagType};
 use pki::{Credential, MachineDir};
 use tokio::time::Instant;
@@ -79,7 +80,7 @@ pub(super) async fn move_to(
     launch::stop_unit(site)?;
     let moving = async {
         site::check_reachable(&moved).await?;
-        check_with_peers(directory, &peers, (&former, &moved)).await?;
+        check_with_peers(directory, &peers, (&former, &moved), quorum).await?;
         request(MoveStep::Commit).await
     };
     // A mistyped address must not leave the member stopped.
@@ -103,6 +104,7 @@ async fn check_with_peers(
     directory: &MachineDir,
     peers: &[Url],
     (former, moved): (&Credential, &Credential),
+    quorum: Quorum,
 ) -> Result<(), String> {
     let mut listeners = site::bind(moved)?;
     // This fails if the ports stay, or if the former address is gone.
@@ -110,6 +112,8 @@ async fn check_with_peers(
     let results = reachability::ask_peers(directory, peers, moved, listeners).await;
     let (url, mut is_reached, mut obstacles) = (site::url_of(moved)?, false, Vec::new());
     let (host, port) = (url.host(), url.port());
+    // A peer has just responded, unless the move is forced. An older release cannot try.
+    let mut needs_proof = quorum == Quorum::Required && !peers.is_empty();
     for (peer, result) in peers.iter().zip(results.map_err(|error| error.to_string())?) {
         let obstacle =
             |port: u16, why: String| format!("{peer} cannot reach {host} at port {port}: {why}");
@@ -122,11 +126,17 @@ async fn check_with_peers(
                     .into_iter()
                     .for_each(|why| eprintln!("Warning: {}", obstacle(port - 1, why)));
             }
-            Err(why) => eprintln!("Warning: {peer} has not tried the new address: {why}"),
+            Err(NotTried { why, is_unsupported }) => {
+                needs_proof &= !is_unsupported;
+                eprintln!("Warning: {peer} has not tried the new address: {why}");
+            }
         }
     }
     if !is_reached && !obstacles.is_empty() {
         return Err(format!("nothing was changed: {}; check the firewall", obstacles.join("; ")));
+    }
+    if !is_reached && needs_proof {
+        return Err("nothing was changed: no peer has tried the new address; repeat this".into());
     }
     obstacles.iter().for_each(|obstacle| eprintln!("Warning: {obstacle}"));
     Ok(())

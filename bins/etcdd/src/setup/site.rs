@@ -86,7 +86,8 @@ impl<'a> Site<'a> {
         let why = || {
             format!("{} does not exist; set --dir, or run `etcdd init` or `join`", path.display())
         };
-        path.exists().then_some(this).ok_or_else(why)
+        let advice = this.loader.lost_file_advice();
+        path.exists().then_some(this).ok_or_else(|| advice.unwrap_or_else(why))
     }
 
     fn locate(flags: &'a Parsed) -> Result<Self, String> {
@@ -153,7 +154,12 @@ impl<'a> Site<'a> {
         let Some(found) = found.or(log.filter(|log| has_files(log))) else { return Ok(()) };
         let how = if self.is_of_system() { " (`systemctl stop etcdd`)" } else { "" };
         let path = found.display();
-        Err(format!("{path} has the data of a member; stop that member{how}, and move it away"))
+        let why =
+            format!("{path} has the data of a member; stop that member{how}, and move it away");
+        Err(match self.loader.lost_file_advice() {
+            Some(advice) => format!("{advice}. Or, to start over: {why}"),
+            None => why,
+        })
     }
 
     /// Tells the operator that a repeated command changes nothing.

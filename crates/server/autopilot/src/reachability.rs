@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Code, Status};
 use urls::Url;
 
 use crate::exchange::{guest, guest_connector, json, request};
@@ -37,6 +37,14 @@ pub struct Reachability {
     pub former_client_port: Option<String>,
 }
 
+/// Why a peer has not tried the ports.
+pub struct NotTried {
+    /// The error of the request.
+    pub why: String,
+    /// Whether the peer lacks the request, because it is starting or runs a release up to 0.1.4.
+    pub is_unsupported: bool,
+}
+
 /// Asks the peers to connect to the address in the credential, and serves them on the listeners.
 /// Returns the result of each peer, or why it has none.
 ///
@@ -48,7 +56,7 @@ pub async fn ask_peers(
     peers: &[Url],
     moved: &Credential,
     listeners: Vec<TcpListener>,
-) -> std::io::Result<Vec<Result<Reachability, String>>> {
+) -> std::io::Result<Vec<Result<Reachability, NotTried>>> {
     let mut serving = JoinSet::new();
     for listener in listeners {
         listener.set_nonblocking(true)?;
@@ -62,10 +70,12 @@ pub async fn ask_peers(
     }
     let connector = &guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
     let ask = |url| async move {
-        match guest(connector, url).send(PATH, Some(json(moved))).await {
-            Ok(response) => response.map_err(|status| status.message().to_owned()),
-            Err(error) => Err(error.message),
-        }
+        let response = guest(connector, url).send(PATH, Some(json(moved))).await;
+        let response = response.unwrap_or_else(|error| Err(Status::unavailable(error.message)));
+        response.map_err(|status| NotTried {
+            why: status.message().to_owned(),
+            is_unsupported: status.code() == Code::Unimplemented,
+        })
     };
     let results = join_all(peers.iter().map(ask)).await;
     serving.shutdown().await;

@@ -48,6 +48,18 @@ fn a_member_names_each_file_that_it_cannot_read() {
 }
 
 #[test]
+fn each_command_names_the_copy_of_a_lost_configuration() {
+    let mut a = Machine::new("a");
+    a.init(&[]);
+    fs::remove_file(a.stop().file("etcdd.conf")).unwrap();
+    for command in ["init", "join", "move"] {
+        a.spawn(&[command]).wait_for("etcdd.conf.orig");
+    }
+    fs::copy(a.file("etcdd.conf.orig"), a.file("etcdd.conf")).unwrap();
+    a.spawn(&["join"]).wait_for(READY_LINE);
+}
+
+#[test]
 fn a_move_accepts_the_unknown_variables_that_a_member_ignores() {
     let mut a = Machine::new("a");
     a.init(&[]);

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use harness::installed;
-use integration::free_address;
+use integration::{Machine, free_address};
 use tls::authority::{Authority, Subject};
 
 use super::*;
@@ -96,6 +96,27 @@ fn age_objects(site: &Site, minutes: u64) {
 fn order(server: &mut Process, line: &str) {
     server.tell(line);
     server.wait_for_line(&format!("accepted {line}"), PATIENCE).expect("the server runs");
+}
+
+#[test]
+fn a_machine_restores_with_the_credentials_in_its_configuration() {
+    let (mut site, mut machine) = (Site::start(), Machine::new("a"));
+    let _server = serve(&mut site);
+    site.run("put key saved");
+    site.save("first");
+    machine.init(&[]);
+    fs::remove_dir_all(machine.stop().file("data")).expect("removed");
+    let (stored, mut exported): (Vec<_>, Vec<_>) =
+        site.variables.iter().cloned().partition(|(name, _)| name.starts_with("AWS_"));
+    // Without the stored variables, a request for a default address must end at this server too.
+    exported.push(("HTTP_PROXY", variable(&site, "HTTPS_PROXY")));
+    let mut text = fs::read_to_string(machine.file("etcdd.conf")).expect("read");
+    text.extend(stored.iter().map(|(name, value)| format!("{name}={value}\n")));
+    fs::write(machine.file("etcdd.conf"), text).expect("written");
+    let mut restore = machine.command(&["init", "--restore", &site.target]);
+    let member = Process::spawn(restore.env_clear().envs(exported), None);
+    member.wait_for_line(harness::READY_LINE, PATIENCE).expect("the member starts");
+    assert_eq!(machine.etcdctl().run(&["get", "key"]), "key\nsaved\n");
 }
 
 #[test]
