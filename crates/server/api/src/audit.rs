@@ -10,10 +10,11 @@
 pub(crate) mod line;
 pub(crate) mod subject;
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use metrics::Page;
 use parking_lot::{Condvar, Mutex};
@@ -22,6 +23,13 @@ use self::line::JsonLine;
 
 /// Lines that wait for an output. This is about 20,000 puts.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
+
+/// The bytes per second for the records of one user's refused calls. Any client can cause those. At
+/// this rate, a gigabyte of rotated files lasts for more than a day.
+const REFUSAL_BYTES_PER_SECOND: f64 = 4096.0;
+
+/// How much of that rate a user can save up: a mebibyte, or about 5,000 records.
+const REFUSAL_BURST: Duration = Duration::from_secs(256);
 
 /// Which calls are audited, besides logins, denials and administrative calls.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +46,8 @@ pub struct AuditFilter {
 pub struct AuditLog {
     pub(crate) filter: AuditFilter,
     queues: Vec<Arc<AuditQueue>>,
+    /// For each user with recent refusals, the time at which its budget is full again.
+    refusal_budgets: Mutex<BTreeMap<String, Instant>>,
 }
 
 /// The records that one output has not taken yet.
@@ -52,11 +62,25 @@ impl AuditLog {
     /// A log that puts each record into all of these queues.
     #[must_use]
     pub fn new(filter: AuditFilter, queues: Vec<Arc<AuditQueue>>) -> Self {
-        Self { filter, queues }
+        Self { filter, queues, refusal_budgets: Mutex::default() }
     }
 
     pub(crate) fn push(&self, line: &[u8]) {
         self.queues.iter().for_each(|queue| queue.push(line));
+    }
+
+    /// Adds the record of a call that had no effect, unless its user has had too many of those.
+    pub(crate) fn push_refusal(&self, user: &str, line: &[u8], now: Instant) {
+        let mut budgets = self.refusal_budgets.lock();
+        let full_at = budgets.get(user).map_or(now, |time| now.max(*time));
+        if full_at > now + REFUSAL_BURST {
+            return self.queues.iter().for_each(|queue| queue.count_dropped(1));
+        }
+        let cost = Duration::from_secs_f64(line.len() as f64 / REFUSAL_BYTES_PER_SECOND);
+        if budgets.insert(user.to_owned(), full_at + cost).is_none() {
+            budgets.retain(|_, time| *time > now);
+        }
+        self.push(line);
     }
 
     pub(crate) fn show(&self, page: &mut Page) {
@@ -102,5 +126,24 @@ impl AuditQueue {
         }
         lines.extend_from_slice(line);
         self.has_lines.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_refusals_drops_only_the_refusals_of_its_user() {
+        let (queue, start) = (Arc::<AuditQueue>::default(), Instant::now());
+        let log = AuditLog::new(AuditFilter::default(), vec![Arc::clone(&queue)]);
+        (0..1_000).for_each(|_| log.push_refusal("al", &[b'x'; 4_096], start));
+        assert_eq!(queue.dropped(), 743);
+        log.push_refusal("bo", b"bo;", start);
+        log.push(b"write;");
+        log.push_refusal("al", b"al", start + Duration::from_secs(1));
+        let mut lines = Vec::new();
+        queue.take(&mut lines, Duration::ZERO);
+        assert!(lines.ends_with(b"xbo;write;al") && queue.dropped() == 743);
     }
 }

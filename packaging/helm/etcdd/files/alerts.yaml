@@ -57,4 +57,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A member drops records of its audit log.
-          description: An output is full, failing or too slow. The member's log says which.
+          description: An output is full, failing or too slow, or a user has too many refused calls. See the member's log.

@@ -252,7 +252,7 @@ subjects! {
     Always autopilotpb::RevokeRequest
         => (it.name.len() <= REVOKED_BYTES_MAX).then(|| subject.text("revoked", &it.name));
     Always autopilotpb::CaRotateRequest => {
-        subject.word("action", it.step().as_str_name());
+        subject.word("action", it.step().as_str_name()).details.bool("force", it.force);
         subject.text("lost_machines", it.lost_machines.join(","));
         subject.text("leaked_recipients", it.leaked_recipients.join(","));
         subject.text("new_recipients", it.new_recipients.join(","))

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::time::Instant;
 
 use proto::autopilotpb::CertIssueResponse;
 use proto::{Reason, etcdserverpb as pb, spliced, v3electionpb, v3lockpb};
@@ -198,6 +199,10 @@ impl<'a> AuditRecord<'a> {
             || field == "role" && self.shared.handle.peek(|it| it.auth.roles().any(|it| it == name))
     }
 
+    fn is_refused(&self) -> bool {
+        matches!(self.result, CallResult::Denied | CallResult::Failed)
+    }
+
     fn line(&self) -> Vec<u8> {
         let mut line = JsonLine::start(self.path.rsplit('.').next().unwrap_or(self.path));
         let user = self.user.as_deref().unwrap_or_default();
@@ -209,7 +214,7 @@ impl<'a> AuditRecord<'a> {
         if let Some(name) = &self.caller.connection.certificate {
             line.text_within("certificate", name.as_bytes(), KEY_BYTES_MIN);
         }
-        let is_refused = matches!(self.result, CallResult::Denied | CallResult::Failed);
+        let is_refused = self.is_refused();
         let (keys, limit) =
             (&self.subject.keys, if is_refused { REFUSED_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX });
         // A key can have a range end, and the other fields need room too.
@@ -261,7 +266,10 @@ impl Drop for AuditRecord<'_> {
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }
-            self.log.push(&self.line());
+            match (self.is_refused(), self.user.as_deref().unwrap_or_default()) {
+                (true, user) => self.log.push_refusal(user, &self.line(), Instant::now()),
+                (false, _) => self.log.push(&self.line()),
+            }
         }
     }
 }

@@ -140,11 +140,8 @@ impl OutputState {
         let total = self.queue.dropped();
         let dropped = total.saturating_sub(self.warned.fetch_max(total, Ordering::Relaxed));
         if dropped > 0 {
-            let error = self
-                .last_error
-                .lock()
-                .take()
-                .map_or("an output is too slow".to_owned(), |it| it.to_string());
+            let cause = "an output is too slow, or a user has too many refused calls";
+            let error = self.last_error.lock().take().map_or(cause.to_owned(), |it| it.to_string());
             warn!("dropped" = dropped, "error" = error, "dropped audit records");
         }
     }

@@ -188,7 +188,8 @@ fn dropped_audit_records(now: &Survey) -> Option<Finding> {
         format!("{} has dropped {count} records since its start", member.label())
     };
     let evidence = Vec::from_iter(members.iter().zip(counts).map(line));
-    let advice = "an output is full, failing or too slow; the member's log says which";
+    let advice = "an output is full, failing or too slow, or a user has too many refused calls; \
+                  see the member's log";
     let finding = Finding::new(Check::AuditDropped, Severity::Warning, "the audit log has gaps");
     let command = "journalctl -u etcdd --grep 'dropped audit records'";
     Some(finding.because(evidence).of(members).mend(advice, command))
