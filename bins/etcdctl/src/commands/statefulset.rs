@@ -57,8 +57,9 @@ const MEMBERS: Flag = Flag::new("members", FlagType::Strings, "names of the pods
 const VOTERS: Flag = Flag::new("voters", FlagType::Int, "target number of voters");
 const WAIT: Flag = Flag::new("wait", FlagType::Duration, "how long to wait for the members");
 
-/// The annotation that the StatefulSet and the hook of one upgrade share.
-const MANIFEST: &str = "etcdd/manifest";
+/// What to do if the first hook cannot set the target members.
+const BYPASS: &str = "If the members refuse this hook or need this change to start, keep their \
+    number, and skip the hooks once: with --no-hooks, or in Argo CD with hook.enabled=false.";
 
 /// The annotation that tells a pause from an operator's own update strategy. Its value is
 /// `--run`, because the hook of an interrupted upgrade may still run during a later one.
@@ -93,18 +94,30 @@ fn pause(call: &Call) -> Result<(), Failure> {
     let api = KubernetesApi::in_pod(call)?;
     // Argo CD runs this hook before an installation, too.
     let Some(set) = api.statefulset(Method::GET, None)? else { return Ok(()) };
+    // Helm checks this earlier, but `helm template` cannot. The chart of release 0.1.4 neither
+    // sets the variable nor lets the jobs be read.
+    let wanted = env::var("ETCDD_FOUNDERS").ok();
+    if let Some(founders) = set["metadata"]["annotations"]["etcdd/founders"].as_str()
+        && wanted.as_ref().is_some_and(|it| it != founders)
+    {
+        let how = "keep founders, clusterDomain and peer TLS as they are";
+        return Err(Failure::arguments(format!("the founders must stay {founders}: {how}")));
+    }
     let size = format!("{} of {}", call.flags.int("voters"), call.flags.strings("members").len());
     // An upgrade that repairs a cluster must not wait for a quorum.
     if set["metadata"]["annotations"]["etcdd/size"] != size
         || pods(call, &api, &set)?.iter().any(|pod| pod.is_ready)
     {
         let present = &set["metadata"]["annotations"]["etcdd/size"];
-        let hint = format!("Without a quorum, keep the voters and replicas at {present}.");
+        let hint = format!("Without a quorum, keep the voters and replicas at {present}. {BYPASS}");
         autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
     // `kubectl apply` starts both hooks after the change, so the second one may have ended already.
-    if set["metadata"]["annotations"][PAUSED].is_null() && is_applied(&api, &set)? {
-        return write_out(b"The StatefulSet has these values already.\n");
+    if set["metadata"]["annotations"][PAUSED].is_null()
+        && wanted.is_some()
+        && is_applied(call, &api)?
+    {
+        return write_out(b"Both hooks run after the change, so updates are not paused.\n");
     }
     let is_default = partition(&set) == Some(0);
     if !is_default && set["metadata"]["annotations"][PAUSED].is_null() {
@@ -122,12 +135,14 @@ fn pause(call: &Call) -> Result<(), Failure> {
     api.statefulset(Method::PATCH, Some(strategy.patch(call))).map(drop)
 }
 
-/// Whether the StatefulSet is from the same manifest as this hook.
-fn is_applied(api: &KubernetesApi<'_>, set: &Value) -> Result<bool, Failure> {
-    // The chart of release 0.1.4 neither names the job nor lets it be read.
-    let Ok(name) = env::var("ETCDD_HOOK_JOB") else { return Ok(false) };
-    let own = &api.job(&name)?.unwrap_or_default()["metadata"]["annotations"][MANIFEST];
-    Ok(own.is_string() && *own == set["metadata"]["annotations"][MANIFEST])
+/// Whether the job of the second hook was created together with this one. Helm and Argo CD create
+/// it only afterwards, so one that they have left behind is older.
+fn is_applied(call: &Call, api: &KubernetesApi<'_>) -> Result<bool, Failure> {
+    let created = |suffix: &str| -> Result<Option<String>, Failure> {
+        let job = api.job(&format!("{}-{suffix}", call.flags.string("statefulset")))?;
+        Ok(job.and_then(|it| it["metadata"]["creationTimestamp"].as_str().map(str::to_owned)))
+    };
+    Ok(created("members")?.zip(created("resume")?).is_some_and(|(own, second)| own <= second))
 }
 
 /// The first hook without access to Kubernetes. A pod has variables for each existing Service.
@@ -137,7 +152,7 @@ fn resize(call: &Call) -> Result<(), Failure> {
         return Err(Failure::arguments("this command needs --service, and must run in a pod"));
     }
     match env::var_os(format!("{}_SERVICE_HOST", service.to_uppercase().replace('-', "_"))) {
-        Some(_) => autopilot::set(call),
+        Some(_) => autopilot::set(call).inspect_err(|_| eprintln!("{BYPASS}")),
         None => write_out(b"The Service does not exist yet, so there is no cluster to resize.\n"),
     }
 }
@@ -181,6 +196,9 @@ fn advance(call: &Call, api: &KubernetesApi<'_>) -> Result<Option<String>, Failu
         if partition.is_none() {
             // The first hook may have had no quorum for this.
             autopilot::set(call)?;
+        } else if let Err(failure) = autopilot::cluster(call) {
+            // The probes need no certificate, so ready pods can still refuse all clients.
+            return Ok(failure.message.or(Some("the updated pods do not respond".to_owned())));
         }
         let is_done = request(Strategy::Unpaused)?.is_some();
         return Ok((!is_done).then(|| "the StatefulSet keeps changing".to_owned()));

@@ -14,24 +14,39 @@ fn a_first_sync_passes_in_the_order_of_argo_cd() {
     let without_guard = format!("hook.guardQuorum=false --values={CHART}/values-secure.yaml");
     for values in examples().into_iter().chain([without_guard]) {
         let objects = objects(&values);
-        let hooks = |phase: &str| {
-            let events = ["install", "upgrade"].map(|event| format!("{phase}-{event}"));
-            let (jobs, others): (Vec<_>, Vec<_>) = (objects.iter())
-                .filter(|it| {
-                    hook_of(it).is_some_and(|hook| events.iter().any(|it| hook.contains(it)))
-                })
-                .partition(|it| it.contains("\nkind: Job"));
-            apply(&site, others);
-            apply(&site, jobs);
-            wait_for_jobs(&site);
-        };
-        hooks("pre");
-        apply(&site, objects.iter().filter(|it| hook_of(it).is_none()));
+        run_hooks(&site, &objects, "pre");
+        apply_others(&site, &objects);
         issue_secrets(&site);
-        wait_for_pods(&site);
-        hooks("post");
+        wait_for_pods(&site, 3);
+        run_hooks(&site, &objects, "post");
         check_and_remove(&site);
     }
+}
+
+/// A sync can change the template without any value, as an overlay or a repair of drift does.
+#[test]
+fn each_sync_pauses_updates_and_adopts_old_volumes() {
+    let site = Site::start();
+    let sync = |replicas: usize| {
+        let objects = objects(&format!("replicas={replicas}"));
+        run_hooks(&site, &objects, "pre");
+        let set = site.run("kubectl get statefulsets --output=yaml");
+        apply_others(&site, &objects);
+        wait_for_pods(&site, replicas);
+        run_hooks(&site, &objects, "post");
+        set.contains("etcdd/paused")
+    };
+    assert!(!sync(5));
+    site.run("kubectl delete statefulset etcd --cascade=foreground");
+    assert!(!sync(3));
+    let status = site.run("kubectl exec etcd-0 -- etcdctl autopilot status");
+    assert!(status.contains("voters: 3, wanted: 3"), "{status}");
+    assert!(sync(3));
+
+    let with_tls = objects("tls.peerSecret=peer");
+    site.run("kubectl delete job etcd-members");
+    apply(&site, with_tls.iter().filter(|it| hook_of(it).is_some_and(|it| it.contains("pre-"))));
+    wait_for("the founders must stay", || site.attempt("kubectl logs job/etcd-members"));
 }
 
 #[test]
@@ -43,7 +58,7 @@ fn kubectl_applies_the_hooks_together_with_the_other_objects() {
         site.run("kubectl wait job/etcd-members --for=condition=Complete --timeout=3m");
         issue_secrets(&site);
         wait_for_jobs(&site);
-        wait_for_pods(&site);
+        wait_for_pods(&site, 3);
         apply(&site, &objects(&format!("podAnnotations.changed=yes,{values}")));
         let changed = format!("kubectl get pods {MEMBERS} --output=jsonpath={{..changed}}");
         wait_for("yes yes yes", || site.attempt(&changed));
@@ -70,6 +85,24 @@ fn hook_of(object: &str) -> Option<&str> {
     object.lines().find_map(|line| line.trim().strip_prefix("helm.sh/hook: "))
 }
 
+/// Replaces the hooks of a phase, and waits for them. The jobs of the other phase stay.
+fn run_hooks(site: &Site, objects: &[String], phase: &str) {
+    let events = ["install", "upgrade"].map(|event| format!("{phase}-{event}"));
+    let is_due = |hook: &str| events.iter().any(|event| hook.contains(event));
+    let due = objects.iter().filter(|it| hook_of(it).is_some_and(is_due));
+    let (jobs, others): (Vec<_>, Vec<_>) = due.partition(|it| it.contains("\nkind: Job"));
+    apply(site, others);
+    for job in jobs {
+        site.node.write("/run/job.yaml", job);
+        site.run("kubectl replace --force --filename=/run/job.yaml");
+    }
+    wait_for_jobs(site);
+}
+
+fn apply_others(site: &Site, objects: &[String]) {
+    apply(site, objects.iter().filter(|it| hook_of(it).is_none()));
+}
+
 fn apply<'a>(site: &Site, objects: impl IntoIterator<Item = &'a String>) {
     let text = Vec::from_iter(objects.into_iter().cloned()).join("\n---");
     if !text.is_empty() {
@@ -93,9 +126,9 @@ fn wait_for_jobs(site: &Site) {
     }
 }
 
-fn wait_for_pods(site: &Site) {
+fn wait_for_pods(site: &Site, count: usize) {
     let ready = "kubectl get statefulset etcd --output=jsonpath=({.status.readyReplicas})";
-    wait_for("(3)", || site.attempt(ready));
+    wait_for(&format!("({count})"), || site.attempt(ready));
 }
 
 fn check_and_remove(site: &Site) {

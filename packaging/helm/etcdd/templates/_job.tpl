@@ -12,7 +12,12 @@
   {{- $password = print $password "\n    optional: true" }}
 {{- end }}
 {{- $hasCertificate := and $tls.serverSecret $tls.clientCertAuth }}
-{{- $env := .Values.hook.env | default list }}
+{{- $env := .Values.hook.env | default list | deepCopy }}
+{{- range $env }}
+  {{- range $source := values (pick (.valueFrom | default dict) "configMapKeyRef" "secretKeyRef") }}
+    {{- $_ := set $source "optional" (or $isFirst (eq true $source.optional)) }}
+  {{- end }}
+{{- end }}
 {{- $logsIn := and $password (not $hasCertificate) (not (contains "ETCDCTL_USER" (toJson $env))) }}
 {{- if $logsIn }}
   {{- $env = append $env (dict "name" "ETCDCTL_USER" "value" "root") }}
@@ -20,7 +25,7 @@
 {{- end }}
 {{- if eq (last $command) "pause" }}
   {{- /* A variable, because an image of release 0.1.4 would reject a flag. */}}
-  {{- $env = append $env (dict "name" "ETCDD_HOOK_JOB" "value" (print $name "-members")) }}
+  {{- $env = append $env (dict "name" "ETCDD_FOUNDERS" "value" (include "etcdd.founders" .)) }}
 {{- end -}}
 activeDeadlineSeconds: {{ int .Values.hook.timeoutSeconds }}
 template:

@@ -50,14 +50,6 @@ that release 0.1.3 lacks with a default of their own.
 {{- end }}
 {{- end }}
 
-{{/* A digest of the StatefulSet and the revision. It is empty while it is being computed. */}}
-{{- define "etcdd.manifest" -}}
-{{- if not .isForDigest }}
-{{- $rendered := include (print .Template.BasePath "/statefulset.yaml") (set (omit . "isForDigest") "isForDigest" true) }}
-{{- print .Release.Revision $rendered | sha256sum | trunc 16 | quote }}
-{{- end }}
-{{- end }}
-
 {{/* The name that stands for all pods, and the domain of their own names. */}}
 {{- define "etcdd.domain" -}}
 {{ include "etcdd.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

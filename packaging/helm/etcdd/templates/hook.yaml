@@ -15,13 +15,15 @@ metadata:
   {{- include "etcdd.metadata" . | nindent 2 }}
 spec:
   {{- include "etcdd.job" $set | nindent 2 }}
-{{- else if ne (int $voters) (int .Values.founders) }}
-{{- /* A new cluster begins with its founders as voters. */}}
+{{- else if .Release.IsInstall }}
+{{- /* A new cluster begins with its founders as voters, so Helm need not always wait for this job.
+GitOps tools may have missed old data above. Only they run the upgrade hooks of an installation. */}}
+{{- $event := ternary "post-upgrade" "post-install" (eq (int $voters) (int .Values.founders)) }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "etcdd.hook" (list . "voters" "post-install" 0) | nindent 2 }}
+  {{- include "etcdd.hook" (list . "voters" $event 0) | nindent 2 }}
 spec:
   {{- include "etcdd.job" $set | nindent 2 }}
 {{- end }}
@@ -49,7 +51,7 @@ rules:
     verbs: [get, delete]
   - apiGroups: [batch]
     resources: [jobs]
-    resourceNames: [{{ $name }}-members]
+    resourceNames: [{{ $name }}-members, {{ $name }}-resume]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -64,8 +66,6 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "etcdd.hook" (list . "members" "pre-upgrade,pre-rollback" 0) | nindent 2 }}
-    {{- /* Not in the pod's template, which `kubectl apply` cannot change. */}}
-    etcdd/manifest: {{ include "etcdd.manifest" . }}
 spec:
   {{- include "etcdd.job" (list . "kubernetes" "pause") | nindent 2 }}
 ---

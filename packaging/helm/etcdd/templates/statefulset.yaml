@@ -18,7 +18,6 @@ metadata:
   annotations:
     etcdd/chart: {{ quote .Template.BasePath }}
     etcdd/founders: {{ include "etcdd.founders" . }}
-    etcdd/manifest: {{ include "etcdd.manifest" . }}
     etcdd/size: {{ include "etcdd.voters" . }} of {{ .Values.replicas }}
 spec:
   replicas: {{ .Values.replicas }}
