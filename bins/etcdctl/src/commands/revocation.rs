@@ -33,8 +33,15 @@ pub(super) struct Before {
 pub(super) fn revoke_certificate(call: &Call) -> Result<(), Failure> {
     let [named] = call.exactly("cert revoke expects one argument <serial | user>")?;
     let request = message!(RevokeRequest { name: exact_name(named)?.to_owned() });
-    let report =
-        ask_if_known(call, async |client| client.revoke_with_report(request.clone()).await)?;
+    let explain = |error: &Error| {
+        if matches!(error, Error::Transport { .. }) {
+            eprintln!("Revoking this command's own certificate closes its connection.");
+            eprintln!("See `etcdctl cert list` for whether it has taken effect.");
+        }
+    };
+    let report = ask_if_known(call, async |client| {
+        client.revoke_with_report(request.clone()).await.inspect_err(explain)
+    })?;
     let Some(report) = report else {
         let count = ask(call, async |client| client.cert_revoke(request).await)?.count;
         eprintln!(
@@ -114,7 +121,9 @@ impl Before {
     pub(super) fn removal_report(&self, call: &Call, id: u64, by: u64) -> Result<String, Failure> {
         let is_named =
             |it: &&Machine| it.member == id || it.hash.starts_with(&format!("{id:016x}"));
-        let Some(machine) = self.registry.machines.iter().find(is_named) else {
+        // A machine that was installed again has taken over the member of its predecessor.
+        let named = self.registry.machines.iter().filter(is_named);
+        let Some(machine) = named.min_by_key(|it| it.is_revoked) else {
             return Ok(
                 "Warning: no machine had claimed this member, so no certificate is revoked; \
                        remove the machine by its ID in `etcdctl autopilot status`"

@@ -60,16 +60,24 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         if has_missed_rotation || directory.ca_state()?.trusted().any(names) {
             lineage::check_same(directory, &site.data_dir, &token.peers).await?;
             let moved = moved_credential(site)?;
-            if has_missed_rotation
+            // It may have missed only the last steps of a rotation, or of undoing one.
+            let is_behind =
+                has_missed_rotation || directory.ca_state()?.fingerprint()? != token.authority;
+            let mut is_refreshed = false;
+            if is_behind
                 || !site.has_data()
                 || moved.is_some()
                 || site::bind(&site.credential(None)?).is_ok()
             {
-                refresh(site, &token).await?;
+                is_refreshed = refresh(site, &token).await?;
             }
             // The machine has just learned where its peers are.
             if let Some(moved) = moved {
                 return relocate::move_to(site, moved, Quorum::Required).await;
+            }
+            if is_behind && is_refreshed {
+                return launch::verify_if_new(site)
+                    .and_then(|()| say("This machine has new certificates."));
             }
         } else {
             eprintln!(
@@ -187,12 +195,13 @@ async fn check_cluster(site: &Site<'_>, token: &Token, deadline: Instant) -> Res
 }
 
 /// A restored cluster can have other addresses, and may not know this machine. The member starts
-/// even if no other one answers, because they may need its vote.
-async fn refresh(site: &Site<'_>, token: &Token) -> Result<(), String> {
+/// even if no other one answers, because they may need its vote. Returns whether the machine has
+/// got new certificates.
+async fn refresh(site: &Site<'_>, token: &Token) -> Result<bool, String> {
     let (token_secret, sans) = (Some(token.secret.clone()), site.directory.sans());
     let options = ApplyOptions { token_secret, sans, replaces: false };
     match enrolment::apply(&site.directory, &site.data_dir, &token.peers, options).await {
-        Ok(_) => {}
+        Ok(_) => return Ok(true),
         Err(EnrolmentError::Unavailable(why)) => say(&format!("No member answers: {why}"))?,
         Err(EnrolmentError::Refused(why)) if site.has_data() => eprintln!("Warning: {why}"),
         Err(refused) => {
@@ -201,7 +210,7 @@ async fn refresh(site: &Site<'_>, token: &Token) -> Result<(), String> {
             return Err(format!("{refused}; to join anew, stop the member, and move {paths} away"));
         }
     }
-    Ok(())
+    Ok(false)
 }
 
 fn described(error: EnrolmentError) -> String {

@@ -126,8 +126,9 @@ async fn check_with_peers(
                     .into_iter()
                     .for_each(|why| eprintln!("Warning: {}", obstacle(port - 1, why)));
             }
-            Err(NotTried { why, is_unsupported }) => {
-                needs_proof &= !is_unsupported;
+            Err(why @ NotTried::Revoked) => return Err(format!("cannot move: {why}")),
+            Err(why) => {
+                needs_proof &= !matches!(why, NotTried::Unsupported);
                 eprintln!("Warning: {peer} has not tried the new address: {why}");
             }
         }

@@ -42,9 +42,6 @@ pub struct CaState {
     /// The members' own public keys whose peer connections were open when their CA was retired.
     /// Closing those would lose requests.
     pub spared_keys: BTreeSet<String>,
-    /// The members that had not followed by then. Their peers close the connections to them.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub locked_out: BTreeSet<u64>,
     /// The [serial prefixes](serial_prefix) of the machines that were removed before the last step.
     /// This outlives a restore of an older registry.
     pub removed_machines: BTreeSet<String>,
@@ -186,7 +183,6 @@ impl CaState {
     }
 
     fn advanced(&self, phase: RotationPhase) -> Self {
-        let (version, locked_out) = (self.version + 1, BTreeSet::new());
-        Self { version, phase, locked_out, has_reissued: false, ..self.clone() }
+        Self { version: self.version + 1, phase, has_reissued: false, ..self.clone() }
     }
 }

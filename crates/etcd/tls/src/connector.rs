@@ -31,6 +31,7 @@ use tower_service::Service;
 
 use crate::proxy::{ProxyRules, authority};
 use crate::reloading::Reloading;
+use crate::revocations::Revocations;
 use crate::secured::Secured;
 use crate::verify::{HostCheck, OfServers, Refusal, Rules};
 use crate::words::{Failure, in_words};
@@ -61,6 +62,7 @@ pub struct Connector {
     server_name: Option<String>,
     host_check: HostCheck,
     proxy: ProxyRules,
+    revocations: Option<Revocations>,
 }
 
 /// What a connection is opened to.
@@ -114,6 +116,7 @@ impl Connector {
             server_name,
             host_check: HostCheck::Required,
             proxy: ProxyRules::default(),
+            revocations: None,
         }
     }
 
@@ -150,6 +153,13 @@ impl Connector {
     #[must_use]
     pub fn with_any_host(self) -> Self {
         Self { host_check: HostCheck::Skipped, ..self }
+    }
+
+    /// Refuses the servers whose certificates are revoked. The connections that it opens as a
+    /// service also close when that happens later.
+    #[must_use]
+    pub fn with_revocations(self, revocations: Option<&Revocations>) -> Self {
+        Self { revocations: revocations.cloned(), ..self }
     }
 
     /// The configuration for the next handshake.
@@ -247,7 +257,7 @@ impl Connector {
         let name = self.server_name.as_deref().unwrap_or(name);
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(handshake.config());
-        connector.connect(name, stream).await.map(Secured).map_err(|error| {
+        let secured = connector.connect(name, stream).await.map(Secured).map_err(|error| {
             let refused = handshake.refused().map(Refused::with_subject);
             let why = refused.unwrap_or_else(|| Failure::of(&error, None).why);
             ConnectError::handshake(
@@ -255,7 +265,12 @@ impl Connector {
                 &error,
                 format!("authentication handshake failed: {why}"),
             )
-        })
+        })?;
+        if self.revocations.as_ref().is_some_and(|it| it.excludes(secured.server_chain())) {
+            let why = "authentication handshake failed: the server's certificate is revoked";
+            return Err(io::Error::other(ConnectError::from(why.to_owned())));
+        }
+        Ok(secured)
     }
 
     /// Connects to the host of a URI, within the configured time.
@@ -281,9 +296,9 @@ impl Connector {
                 ConnectError::dial(error.kind(), format!("dial unix {}: {why}", path.display()))
             })?;
             return if is_secure {
-                boxed(self.over(stream, host).await)
+                Ok(self.guarded(self.over(stream, host).await?))
             } else {
-                boxed(Ok(stream))
+                Ok(Box::new(stream))
             };
         }
         let port = uri.port_u16().unwrap_or(if is_secure { HTTPS_PORT } else { HTTP_PORT });
@@ -299,18 +314,24 @@ impl Connector {
                 io::Error::other(ConnectError { message, ..cause })
             })?;
             let stream = stream.into_inner();
-            return if is_secure { boxed(self.over(stream, host).await) } else { Ok(stream) };
+            return if is_secure {
+                Ok(self.guarded(self.over(stream, host).await?))
+            } else {
+                Ok(stream)
+            };
         }
         if is_secure {
-            boxed(self.connect(host, port).await)
+            Ok(self.guarded(self.connect(host, port).await?))
         } else {
-            boxed(self.connect_plain(host, port).await)
+            Ok(Box::new(self.connect_plain(host, port).await?))
         }
     }
-}
 
-fn boxed(stream: io::Result<impl Stream + 'static>) -> io::Result<Box<dyn Stream>> {
-    Ok(Box::new(stream?))
+    fn guarded(&self, stream: Secured<impl Stream + 'static>) -> Box<dyn Stream> {
+        let Some(revocations) = &self.revocations else { return Box::new(stream) };
+        let chain = stream.server_chain().to_vec();
+        Box::new(revocations.guard_chain(stream, &chain))
+    }
 }
 
 impl Service<Uri> for Connector {

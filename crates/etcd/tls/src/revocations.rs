@@ -46,7 +46,7 @@ pub struct RevocationRules {
     pub admits_anonymous: Option<bool>,
 }
 
-/// A connection whose reads and writes fail once its client's certificate is revoked.
+/// A connection whose reads and writes fail once the other side's certificate is revoked.
 #[derive(Debug)]
 pub struct Revocable<S> {
     stream: S,
@@ -141,6 +141,11 @@ impl Revocations {
         table.groups.values().filter(is_earlier).map(|group| group.chain.first().cloned()).collect()
     }
 
+    pub(crate) fn excludes(&self, shown: &[CertificateDer<'_>]) -> bool {
+        let chain = Vec::from_iter(shown.iter().flat_map(|der| ParsedCertificate::from_der(der)));
+        self.0.lock().rules.excludes(&chain)
+    }
+
     pub(crate) fn contains(&self, serial: &str) -> bool {
         self.0.lock().rules.revokes(serial)
     }
@@ -197,7 +202,7 @@ impl Drop for Registration {
 impl<S: Unpin> Revocable<S> {
     fn unless_revoked(self: Pin<&mut Self>) -> io::Result<Pin<&mut S>> {
         if self.registration.signal.is_set.load(Ordering::Acquire) {
-            return Err(io::Error::other("the client's certificate is revoked"));
+            return Err(io::Error::other("the other side's certificate is revoked"));
         }
         Ok(Pin::new(&mut self.get_mut().stream))
     }

@@ -5,6 +5,7 @@ use std::ops::{Deref, DerefMut};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::client::TlsStream;
 
@@ -16,6 +17,13 @@ use crate::in_words;
 /// client's certificate. So the server's alert arrives as an error of a later read or write.
 #[derive(Debug)]
 pub struct Secured<S>(pub(crate) TlsStream<S>);
+
+impl<S> Secured<S> {
+    /// The certificates that the server has presented.
+    pub(crate) fn server_chain(&self) -> &[CertificateDer<'static>] {
+        self.0.get_ref().1.peer_certificates().unwrap_or_default()
+    }
+}
 
 impl<S> Deref for Secured<S> {
     type Target = TlsStream<S>;

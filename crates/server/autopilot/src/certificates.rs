@@ -11,7 +11,7 @@ use tonic::Status;
 use tracing::{info, warn};
 
 use crate::enrolment::{self, ApplyOptions, EnrolmentError, cache_of};
-use crate::lineage::Lineage;
+use crate::lineage::{self, Lineage};
 use crate::listener_rules::note_own_key;
 use crate::pilot::{Pilot, profile, recorded_ca_state};
 use crate::{machines, settings};
@@ -51,8 +51,14 @@ pub async fn keep(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
         let looked = async {
             // A failure in one of these steps must not hold up the others.
             let stored = led.map_or(Ok(()), |pilot| store_facts(pilot, &directory));
-            let is_revoked = pilot.is_some_and(|pilot| has_revoked_file(pilot, &directory));
-            let renewed = match is_revoked {
+            let mut revoked = pilot.map(machines::revoked_serials).unwrap_or_default();
+            if is_in_doubt {
+                // The peers refuse a revoked certificate, and may need this vote for a quorum.
+                let peers = directory.peers().unwrap_or_default();
+                let greetings = lineage::greetings(&directory, &peers).await;
+                revoked.extend(greetings.into_iter().flat_map(|(_, it)| it.revoked_serials));
+            }
+            let renewed = match has_revoked_file(&directory, &revoked) {
                 true => renew(&directory, config, "one is revoked").await,
                 false => renew_if_due(&directory, config).await,
             };
@@ -156,12 +162,10 @@ async fn renew(
 }
 
 /// Whether an operator has revoked the serial number of one of this machine's certificates.
-fn has_revoked_file(pilot: &Pilot, directory: &MachineDir) -> bool {
+fn has_revoked_file(directory: &MachineDir, revoked: &[String]) -> bool {
     let own = MachineDir::CERTIFICATES.map(|name| Some(directory.certificate(name)?.serial()));
-    let is_own = |serial: &String| own.iter().flatten().any(|it| it == serial);
     // Until then, a renewal has the same serial number.
-    directory.cache().has_unique_serials
-        && pilot.cluster().0.certificates.iter().any(|it| it.is_revoked && is_own(&it.serial))
+    directory.cache().has_unique_serials && own.iter().flatten().any(|it| revoked.contains(it))
 }
 
 /// This machine does not ask itself, so it gives up the keys only if another one has them.

@@ -272,6 +272,14 @@ impl Applicant {
         Ok(())
     }
 
+    /// Whether the machine needs no token because of a rotation.
+    fn is_current(&self, pilot: &Pilot) -> Result<bool, Status> {
+        let state = pilot.ca_state()?;
+        Ok(!state.has_rotated()
+            || !pilot.can_exclude_leaks()
+            || self.proofs.iter().any(|proof| proof.is_valid(&self.credential, &state)))
+    }
+
     /// After a rotation, the credential alone could come from a stolen machine or an old disk.
     fn check_current(
         &self,
@@ -279,11 +287,7 @@ impl Applicant {
         token_secret: Option<&str>,
         registry: &Registry,
     ) -> Result<(), Status> {
-        let state = pilot.ca_state()?;
-        if !state.has_rotated()
-            || !pilot.can_exclude_leaks()
-            || self.proofs.iter().any(|proof| proof.is_valid(&self.credential, &state))
-        {
+        if self.is_current(pilot)? {
             return Ok(());
         }
         machines::check_token(token_secret, registry).map_err(|_| {
@@ -341,15 +345,25 @@ async fn send<T: DeserializeOwned>(
 async fn greeting(pilot: &Pilot) -> Result<Greeting, Status> {
     let (has_quorum, state) = (pilot.has_quorum().await, pilot.ca_state()?);
     let (authority, fingerprints) = (state.for_machines()[1].clone(), state.fingerprints());
-    Ok(Greeting { authority, fingerprints, has_quorum, lineage: Lineage::of(pilot) })
+    let (lineage, revoked_serials) = (Lineage::of(pilot), machines::revoked_serials(pilot));
+    Ok(Greeting { authority, fingerprints, has_quorum, lineage, revoked_serials })
 }
 
 async fn move_machine(pilot: &Pilot, body: Body) -> Result<(), Status> {
     let (applicant, step): (Applicant, MoveStep) = request(body).await?;
-    let credential = &applicant.credential;
     applicant.check_responsible(pilot).await?;
+    relocate(pilot, &applicant, None, step).await
+}
+
+async fn relocate(
+    pilot: &Pilot,
+    applicant: &Applicant,
+    token_secret: Option<&str>,
+    step: MoveStep,
+) -> Result<(), Status> {
+    let credential = &applicant.credential;
     let is_running = machines::check_move(pilot, credential).await?;
-    applicant.check_current(pilot, None, &pilot.cluster().0)?;
+    applicant.check_current(pilot, token_secret, &pilot.cluster().0)?;
     pilot
         .keyring()?
         .check(credential, &profile(pilot, BTreeSet::new()))
@@ -371,6 +385,12 @@ async fn grant(pilot: &Pilot, body: Body) -> Result<Grant, Status> {
     let profile = profile(pilot, options.sans.clone());
     if options.replaces {
         machines::replace(pilot, credential, token_secret).await?;
+    }
+    // Without current certificates, a machine that has moved by force cannot report its address.
+    let (registry, members) = pilot.cluster();
+    let known = machines::find(credential, &registry, &members)?;
+    if known.is_some_and(|it| it.peer_url != credential.peer_url) && !applicant.is_current(pilot)? {
+        relocate(pilot, &applicant, token_secret, MoveStep::Commit).await?;
     }
     let granted = pilot.change(|registry, members| {
         machines::check(pilot, credential, token_secret, registry, members)?;

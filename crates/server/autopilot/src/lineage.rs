@@ -36,6 +36,9 @@ pub struct Greeting {
     /// Whether its cluster works.
     pub has_quorum: bool,
     pub(crate) lineage: Lineage,
+    /// The revoked serial numbers of the machines' own certificates.
+    #[serde(default)]
+    pub(crate) revoked_serials: Vec<String>,
 }
 
 /// The IDs of a cluster, of its history, and of the history from which it was restored.
@@ -142,17 +145,20 @@ async fn other_clusters(
     own: &Lineage,
     peers: &[Url],
 ) -> Vec<(String, Lineage)> {
+    let greetings = greetings(directory, peers).await.into_iter();
+    let others = greetings.filter(|(_, it)| it.has_quorum && it.lineage.cluster != own.cluster);
+    others.map(|(url, greeting)| (url, greeting.lineage)).collect()
+}
+
+/// The URL and the greeting of each of these peers that responds, and whose CA this machine trusts.
+pub(crate) async fn greetings(directory: &MachineDir, peers: &[Url]) -> Vec<(String, Greeting)> {
     let connector = &guest_connector(Some(&directory.file(MachineDir::PEER_AUTHORITY)));
-    let ask = |url| async move {
-        timeout(PATIENCE, guest(connector, url).send(GREETING_PATH, None)).await
-    };
-    let mut found = Vec::new();
-    for (url, answer) in peers.iter().zip(join_all(peers.iter().map(ask)).await) {
-        if let Ok(Ok(Ok(Greeting { has_quorum: true, lineage, .. }))) = answer
-            && lineage.cluster != own.cluster
-        {
-            found.push((url.to_string(), lineage));
+    let ask = |url: &'_ Url| {
+        let url = url.clone();
+        async move {
+            let sent = timeout(PATIENCE, guest(connector, &url).send(GREETING_PATH, None)).await;
+            Some((url.to_string(), sent.ok()?.ok()?.ok()?))
         }
-    }
-    found
+    };
+    join_all(peers.iter().map(ask)).await.into_iter().flatten().collect()
 }

@@ -1,11 +1,12 @@
 //! Tells the TLS listeners which certificates and CAs are revoked.
+//!
+//! The rules for peers also apply to the connections that this member opens, because one direction
+//! is enough for a peer to get data and to vote.
 
-use std::mem;
 use std::time::{Duration, UNIX_EPOCH};
 
 use pki::{MachineDir, bundle};
 use tls::RevocationRules;
-use units::NodeId;
 
 use crate::pilot::{Pilot, recorded_ca_state};
 
@@ -26,7 +27,7 @@ pub fn follow(pilot: Pilot) -> impl Future<Output = ()> {
 /// Passes the certificates and CAs that are revoked at present to the listeners.
 pub fn apply(pilot: &Pilot) {
     // Otherwise the rules of an earlier registry could arrive last.
-    let mut ca_version = pilot.run.enforced_ca_version.lock();
+    let _applying = pilot.run.applying_revocations.lock();
     let ((registry, _), mut rules) = (pilot.cluster(), RevocationRules::default());
     pilot.observe_registry(&registry);
     let machines = registry.machines.iter().filter(|it| it.is_revoked);
@@ -42,10 +43,6 @@ pub fn apply(pilot: &Pilot) {
         let own = state.trusted().flat_map(|[chain, _]| bundle::parse(&bundle::first(chain)));
         rules.backdating_cas = own.map(|ca| (ca, pki::BACKDATED)).collect();
         pki::USER_SERIAL_SUFFIX.clone_into(&mut rules.backdated_suffix);
-        if mem::replace(&mut *ca_version, state.version) != state.version {
-            // The listeners close only the connections that a peer has opened.
-            state.locked_out.iter().for_each(|id| pilot.handle.redial(NodeId(*id)));
-        }
         rules.spared_keys = state.spared_keys;
     }
     pilot.listeners.peers.set_rules(rules.clone());

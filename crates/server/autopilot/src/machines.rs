@@ -47,6 +47,14 @@ pub(crate) fn is_valid(machine: &Machine, registry: &Registry, members: &Members
     !machine.is_revoked && (!is_removed || registry.replaced.contains(&machine.member))
 }
 
+/// The serial numbers of machines' own certificates that an operator has revoked one by one.
+pub(crate) fn revoked_serials(pilot: &Pilot) -> Vec<String> {
+    let registry = pilot.cluster().0;
+    let revoked = registry.certificates.iter().filter(|it| it.is_revoked).map(|it| &it.serial);
+    let prefixes = || registry.machines.iter().map(|it| pki::serial_prefix(&it.hash));
+    revoked.filter(|serial| prefixes().any(|it| serial.starts_with(&it))).cloned().collect()
+}
+
 /// Checks that a machine may have certificates.
 pub(crate) fn check(
     pilot: &Pilot,

@@ -57,6 +57,15 @@ pub(crate) struct MemberReport {
     now_seconds: Option<i64>,
 }
 
+impl MemberReport {
+    /// Whether its clock differs from this one so much that one member could refuse the other's
+    /// new certificates.
+    pub(crate) fn has_other_time(&self) -> bool {
+        let difference = |time: i64| Duration::from_secs(time.abs_diff(from_now(Duration::ZERO)));
+        self.now_seconds.is_some_and(|time| difference(time) > pki::BACKDATED / 2)
+    }
+}
+
 /// The client certificate of an open connection.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct ConnectedClient {
@@ -106,7 +115,8 @@ async fn all_within(
 ) -> MemberReports {
     let config = &pilot.config;
     let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
-        .with_connect_timeout(config.connect_timeout());
+        .with_connect_timeout(config.connect_timeout())
+        .with_revocations(Some(&pilot.listeners.peers));
     let mut members = Vec::from_iter(pilot.cluster().1.current.values().cloned());
     members.sort_by(|one, other| one.name.cmp(&other.name));
     let ask = |member: Member| async move {
@@ -253,5 +263,22 @@ async fn check_settings(
         Some(backups) => crate::backups::check_new_target(pilot, backups).await,
         #[cfg(not(feature = "backups"))]
         Some(_) => Err("it was built without the feature `backups`".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_known_difference_counts_as_another_time() {
+        let differs = |seconds: Option<i64>| {
+            let now_seconds = seconds.map(|it| from_now(Duration::ZERO) + it);
+            MemberReport { now_seconds, ..MemberReport::default() }.has_other_time()
+        };
+        assert_eq!(
+            [None, Some(60), Some(7_200), Some(-7_200)].map(differs),
+            [false, false, true, true]
+        );
     }
 }

@@ -63,8 +63,8 @@ pub(crate) struct MemberRun {
     pub(crate) machine: Option<String>,
     /// What the backup schedule needs an operator for.
     pub(crate) backup_problems: Mutex<Vec<BackupProblem>>,
-    /// The version of the CAs that the listeners' rules follow. It is locked while they change.
-    pub(crate) enforced_ca_version: Mutex<u64>,
+    /// Held while the listeners get new rules.
+    pub(crate) applying_revocations: Mutex<()>,
     registry_timer: Mutex<VersionTimer>,
 }
 
@@ -149,7 +149,7 @@ impl Pilot {
             peer_keys,
             machine,
             backup_problems,
-            enforced_ca_version: Mutex::default(),
+            applying_revocations: Mutex::default(),
             registry_timer,
         });
         Self { handle: handle.clone(), config: Arc::new(config.clone()), run, listeners }

@@ -38,11 +38,17 @@ pub struct Reachability {
 }
 
 /// Why a peer has not tried the ports.
-pub struct NotTried {
-    /// The error of the request.
-    pub why: String,
-    /// Whether the peer lacks the request, because it is starting or runs a release up to 0.1.4.
-    pub is_unsupported: bool,
+#[derive(Debug, thiserror::Error)]
+pub enum NotTried {
+    /// The peer lacks the request.
+    #[error("it is starting, or runs an older release")]
+    Unsupported,
+    /// The peer knows that the machine was removed.
+    #[error("this machine was removed from its cluster")]
+    Revoked,
+    /// The peer is down, or the request has failed.
+    #[error("{0}")]
+    Failed(String),
 }
 
 /// Asks the peers to connect to the address in the credential, and serves them on the listeners.
@@ -72,9 +78,10 @@ pub async fn ask_peers(
     let ask = |url| async move {
         let response = guest(connector, url).send(PATH, Some(json(moved))).await;
         let response = response.unwrap_or_else(|error| Err(Status::unavailable(error.message)));
-        response.map_err(|status| NotTried {
-            why: status.message().to_owned(),
-            is_unsupported: status.code() == Code::Unimplemented,
+        response.map_err(|status| match status.code() {
+            Code::Unimplemented => NotTried::Unsupported,
+            Code::PermissionDenied => NotTried::Revoked,
+            _ => NotTried::Failed(status.message().to_owned()),
         })
     };
     let results = join_all(peers.iter().map(ask)).await;

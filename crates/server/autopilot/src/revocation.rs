@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use proto::autopilotpb::{Certificate, Registry, RevocationReport};
+use proto::autopilotpb::{Certificate, Machine, Registry, RevocationReport};
 use proto::message;
 use tonic::Status;
 use tracing::info;
@@ -33,9 +33,17 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     let reports = ask_members(pilot).await;
     let (registry, can_revoke_unlisted) = (pilot.cluster().0, pilot.handle.can_revoke_unlisted());
     let selector = Selector::new(pilot, &registry, name);
+    let is_of = |it: &Machine| selector.serial.starts_with(&pki::serial_prefix(&it.hash));
+    if !pilot.is_upgraded() && registry.machines.iter().any(is_of) {
+        return Err(Status::failed_precondition(
+            "until `etcdctl upgrade finish`, a machine cannot replace a revoked certificate; \
+             finish the upgrade, or remove the machine",
+        ));
+    }
     let mut unlisted = selector.in_use(&reports);
+    let digits = selector.serial.trim_start_matches('0');
     let is_part = |it: &Certificate| {
-        !it.user.is_empty() && it.serial != selector.serial && it.serial.contains(&selector.serial)
+        !it.user.is_empty() && it.serial != selector.serial && it.serial.contains(digits)
     };
     if !selector.is_serial {
         pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)?;
@@ -84,7 +92,7 @@ impl<'a> Selector<'a> {
         // OpenSSL prints these prefixes.
         let marked = lower.strip_prefix("serial=").or(lower.strip_prefix("0x"));
         let digits = marked.unwrap_or(&lower).replace([':', ' '], "");
-        let padding = if digits.len() % 2 == 1 && marked.is_some() { "0" } else { "" };
+        let padding = if digits.len() % 2 == 1 { "0" } else { "" };
         let serial = format!("{padding}{digits}").trim_start_matches("00").to_owned();
         let lengths = if marked.is_some() { 1..=*SERIAL_DIGITS.end() } else { SERIAL_DIGITS };
         let is_serial = lengths.contains(&serial.len())
@@ -157,7 +165,8 @@ impl<'a> Selector<'a> {
                 self.serial
             ),
             (true, false) => {
-                "no certificate has this user in `etcdctl cert list`; unlisted ones are revoked"
+                "no certificate has this user in `etcdctl cert list`; unlisted ones are revoked if \
+                 this is their common name; write a short serial number as serial=DIGITS"
                     .to_owned()
             }
             _ if pilot.machine_dir().is_ok() => {

@@ -279,16 +279,12 @@ fn delay(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'st
 /// The state after a rotation, which spares the open peer connections. A member that has not
 /// followed loses its connections, or it would look healthy and get data until a peer restarts.
 fn concluded(state: &CaState, reports: &MemberReports) -> CaState {
-    let (mut ready, mut locked_out) = (Vec::new(), BTreeSet::new());
-    for (member, report) in reports {
-        match report {
-            Ok(report) if delay(state, member, report).is_none() => ready.push(report),
-            _ => _ = locked_out.insert(member.id),
-        }
-    }
+    let responses = reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)));
+    let ready = responses.filter(|(member, report)| delay(state, member, report).is_none());
+    let ready = Vec::from_iter(ready.map(|(_, report)| report));
     let connected = reports.iter().flat_map(|(_, it)| it).flat_map(|report| &report.peer_keys);
     let spared = connected.filter(|key| ready.iter().any(|it| it.own_keys.contains(*key)));
-    CaState { locked_out, ..state.concluded(spared.cloned().collect()) }
+    state.concluded(spared.cloned().collect())
 }
 
 fn described(
@@ -308,7 +304,12 @@ fn described(
         }));
     };
     for (member, report) in reports.iter().filter(|_| state.version > 0) {
-        match report.as_ref().map(|it| (delay(state, member, it), it.uses_newest_cas)) {
+        let obstacle = |report: &MemberReport| {
+            let is_skewed = state.phase == RotationPhase::Trusting && report.has_other_time();
+            let skew = "has another time than this endpoint; fix the clocks";
+            delay(state, member, report).or(is_skewed.then_some(skew))
+        };
+        match report.as_ref().map(|it| (obstacle(it), it.uses_newest_cas)) {
             Err(why) => add("member", &label(member), why, true),
             Ok((Some(why), _)) => add("member", &label(member), why, true),
             Ok((None, false)) => add("member", &label(member), "is ready to reissue", false),

@@ -463,7 +463,9 @@ impl Plan {
         among_peers: AmongPeers,
         sink: Arc<dyn Sink>,
     ) -> Result<(Arc<dyn Transport>, PeerServices), Error> {
-        let carrier = self.chosen.transport.start(self.transport_site(identity, among_peers), sink);
+        let site = self.transport_site(identity, among_peers);
+        let revocations = self.security.peers.as_ref().map(tls::Acceptor::revocations);
+        let carrier = self.chosen.transport.start_with_revocations(site, sink, revocations);
         let Carrier { transport, served, visitors } =
             carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;
         Ok((transport, PeerServices { served, visitors, for_guests: None }))

@@ -43,10 +43,6 @@ pub trait Transport: Send + Sync {
     /// connected.
     fn connected(&self, peer: NodeId) -> Option<Duration>;
 
-    /// Closes the connections that this member has opened to a peer, and dials it again. The peer
-    /// then gets further frames only if its certificate is still trusted.
-    fn redial(&self, _peer: NodeId) {}
-
     /// Whether this member cannot dial the peer, although the peer has connected to it. Frames may
     /// still reach the peer, but requests and snapshots do not.
     fn is_inbound_only(&self, _peer: NodeId) -> bool {

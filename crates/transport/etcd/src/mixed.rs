@@ -162,10 +162,6 @@ impl Transport for Mixed {
         self.transports.native.reports_connections()
     }
 
-    fn redial(&self, peer: NodeId) {
-        self.transports.native.redial(peer);
-    }
-
     fn is_inbound_only(&self, peer: NodeId) -> bool {
         self.transports.chosen(peer).unwrap_or(&*self.transports.native).is_inbound_only(peer)
     }

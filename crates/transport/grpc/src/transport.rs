@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use bytes::Bytes;
 use links::{LocalMember, Meters, Options};
-use tls::{Connector, Settings};
+use tls::{Connector, Revocations, Settings};
 use tokio::runtime::Handle;
 use tonic::transport::Channel;
 use tonic::{ConnectError, Status};
@@ -37,10 +37,23 @@ impl Grpc {
         runtime: Handle,
         sink: Arc<dyn Sink>,
     ) -> Self {
+        Self::with_revocations(options, security, runtime, sink, None)
+    }
+
+    /// Like [`new`](Self::new), but it keeps no connection to a peer whose certificate is revoked.
+    #[must_use]
+    pub fn with_revocations(
+        options: Options,
+        security: &Settings,
+        runtime: Handle,
+        sink: Arc<dyn Sink>,
+        revocations: Option<&Revocations>,
+    ) -> Self {
         let connector = |protocol: &[u8]| {
             Connector::new(security, &[protocol])
                 .with_connect_timeout(options.connect_timeout)
                 .with_local_address(options.local_address)
+                .with_revocations(revocations)
         };
         let dialer = Dialer {
             http1: connector(b"http/1.1"),
@@ -94,10 +107,6 @@ impl Transport for Grpc {
 
     fn connected(&self, peer: NodeId) -> Option<Duration> {
         self.peers.connected(peer)
-    }
-
-    fn redial(&self, peer: NodeId) {
-        self.peers.redial(peer);
     }
 
     fn reports_connections(&self) -> bool {

@@ -215,15 +215,6 @@ impl<D: Dialer> Peers<D> {
         table.removed.extend(former.into_keys());
     }
 
-    /// See [`transport::Transport::redial`].
-    pub fn redial(&self, id: NodeId) {
-        let mut table = self.table.write();
-        table.former.remove(&id);
-        if let Some(replaced) = table.peers.remove(&id) {
-            table.peers.insert(id, self.start(replaced.line.peer.clone(), Some(&replaced)));
-        }
-    }
-
     /// See [`transport::Transport::set_removed`].
     pub fn remove(&self, members: &[NodeId]) {
         let mut table = self.table.write();

@@ -110,10 +110,6 @@ impl Transport for Quic {
         self.peers.connected(peer)
     }
 
-    fn redial(&self, peer: NodeId) {
-        self.peers.redial(peer);
-    }
-
     fn reports_connections(&self) -> bool {
         true
     }

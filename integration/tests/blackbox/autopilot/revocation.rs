@@ -65,6 +65,41 @@ fn a_machine_replaces_its_own_revoked_files() {
     check_fails(&a.etcdctl(), "cert revoke root", "root.pem stays valid");
 }
 
+/// Its peers also open connections to it, and one direction is enough for Raft.
+#[test]
+fn a_machine_that_was_installed_again_cannot_return_with_its_old_files() {
+    let ([mut a, b, mut c], token) = three_machines(&[]);
+    let (etcdctl, first) = (b.etcdctl(), a.folder.path().join("first"));
+    fs::rename(c.stop().file(""), &first).unwrap();
+    until("the new installation", || {
+        c.command(&["join", &token, "--start=false"]).output().unwrap().status.success()
+    });
+    c.spawn(&["join"]).wait_for(READY_LINE);
+    wait_for_roles(&etcdctl, "a b c", "");
+    let root = Identity::of_file(Some(c.file("root.pem"))).serial();
+    let id = etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
+    etcdctl.run(&["put", "key", "1"]);
+    fs::remove_dir_all(c.stop().file("")).unwrap();
+    fs::rename(&first, c.file("")).unwrap();
+    a.stop();
+    c.spawn(&["join"]);
+    b.wait_for("the server's certificate is revoked");
+    a.spawn(&["init"]).wait_for(READY_LINE);
+    c.wait_for("its credential is revoked");
+    let said = remarks(&etcdctl, &format!("member remove {}", id.as_str().unwrap()));
+    assert!(said.contains(&root[..24]), "{said}");
+}
+
+#[test]
+fn a_voter_whose_certificate_was_revoked_in_its_absence_restores_the_quorum() {
+    let ([a, mut b, mut c], _) = three_machines(&[]);
+    let serial = Identity::of_file(Some(b.stop().file("peer.pem"))).serial();
+    check_fails(&a.etcdctl(), &format!("cert revoke {serial}"), "it is revoked in case");
+    c.stop();
+    b.spawn(&["join"]).wait_for("one is revoked");
+    b.wait_for(READY_LINE);
+}
+
 #[test]
 fn before_upgrade_finish_the_commands_say_what_they_cannot_revoke() {
     let mut a = Machine::new("a");
@@ -75,6 +110,8 @@ fn before_upgrade_finish_the_commands_say_what_they_cannot_revoke() {
     let (etcdctl, user) = (a.etcdctl(), Identity::issue(&a, "al", &["--prefix=app/"]));
     assert!(remarks(&etcdctl, "user delete al").contains("this revokes no certificate"));
     check_fails(&etcdctl, "cert revoke 4123456789abcdef", "until `etcdctl upgrade finish`");
+    let own = Identity::of_file(Some(a.file("peer.pem"))).serial();
+    check_fails(&etcdctl, &format!("cert revoke {own}"), "cannot replace a revoked certificate");
     assert!(remarks(&etcdctl, "cert revoke al").contains("until `etcdctl upgrade finish`"));
     assert!(user.request(&a, "GET /version", "").is_err());
 }

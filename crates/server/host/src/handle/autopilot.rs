@@ -78,11 +78,6 @@ impl Handle {
         changed.await?
     }
 
-    /// Makes a peer pass a new TLS handshake before it gets further data.
-    pub fn redial(&self, peer: NodeId) {
-        self.0.peers.transport().inspect(|transport| transport.redial(peer));
-    }
-
     /// Tells peers whether this member can save backups, so that another one steps in if not.
     pub fn set_saves_backups(&self, is_able: bool) {
         *self.0.latest.saves_backups.lock() = Some(is_able);

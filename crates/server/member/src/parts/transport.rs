@@ -10,6 +10,7 @@ use axum::Router;
 use datadir::{Choices, PartKind};
 pub use links::Options as TransportOptions;
 pub use listen::{IncomingTunnels, Tunnel};
+use tls::Revocations;
 use tokio::runtime::Handle as Runtime;
 use urls::{Scheme, Url};
 
@@ -27,6 +28,21 @@ pub trait TransportPart: Send + Sync {
     ///
     /// When the transport cannot listen on its own sockets. The member does not start then.
     fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier>;
+
+    /// Like [`start`](Self::start), but the transport keeps no connection to a peer whose
+    /// certificate is revoked. Only the autopilot revokes any. The default ignores them.
+    ///
+    /// # Errors
+    ///
+    /// Those of `start`.
+    fn start_with_revocations(
+        &self,
+        site: TransportSite,
+        sink: Arc<dyn Sink>,
+        _revocations: Option<&Revocations>,
+    ) -> io::Result<Carrier> {
+        self.start(site, sink)
+    }
 
     /// The schemes of the peer URLs that it supports. The default is for transports over HTTP that
     /// do not connect to Unix sockets.
@@ -143,18 +159,27 @@ pub(super) fn compiled_in() -> Choices<dyn TransportPart> {
 mod grpc {
     use transport_grpc::Grpc;
 
-    use super::{Arc, Carrier, Scheme, Sink, TransportPart, TransportSite, io};
+    use super::{Arc, Carrier, Revocations, Scheme, Sink, TransportPart, TransportSite, io};
 
     pub(super) struct GrpcPart;
 
     impl TransportPart for GrpcPart {
-        #[cfg(feature = "transport-etcd")]
         fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier> {
+            self.start_with_revocations(site, sink, None)
+        }
+
+        #[cfg(feature = "transport-etcd")]
+        fn start_with_revocations(
+            &self,
+            site: TransportSite,
+            sink: Arc<dyn Sink>,
+            revocations: Option<&Revocations>,
+        ) -> io::Result<Carrier> {
             let TransportSite { options, tls, runtime, .. } = site;
             let mut served = axum::Router::new();
             let mixed =
                 transport_etcd::Mixed::new(options.clone(), &tls, runtime.clone(), sink, |sink| {
-                    let grpc = Grpc::new(options, &tls, runtime, sink);
+                    let grpc = Grpc::with_revocations(options, &tls, runtime, sink, revocations);
                     served = grpc.router();
                     Arc::new(grpc)
                 });
@@ -163,8 +188,14 @@ mod grpc {
         }
 
         #[cfg(not(feature = "transport-etcd"))]
-        fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier> {
-            let grpc = Grpc::new(site.options, &site.tls, site.runtime, sink);
+        fn start_with_revocations(
+            &self,
+            site: TransportSite,
+            sink: Arc<dyn Sink>,
+            revocations: Option<&Revocations>,
+        ) -> io::Result<Carrier> {
+            let grpc =
+                Grpc::with_revocations(site.options, &site.tls, site.runtime, sink, revocations);
             let served = grpc.router();
             Ok(Carrier { transport: Arc::new(grpc), served, visitors: None })
         }
