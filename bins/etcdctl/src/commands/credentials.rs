@@ -134,6 +134,9 @@ fn issue(call: &Call) -> Result<(), Failure> {
         ask(call, async |client| client.cert_issue(request).await)?;
     }
     // A timer must not grant again what an operator has taken away.
+    if request.is_renewal && (flags.given("prefix") || flags.given("role")) {
+        eprintln!("Warning: --renew ignores --prefix and --role; see `etcdctl user grant-role`");
+    }
     if !request.is_renewal
         && !request.is_anonymous
         && ask(call, async |client| grant(call, &client, user).await)?.is_empty()

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io::{ErrorKind, Write};
+use std::mem;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
@@ -86,10 +87,23 @@ pub(crate) fn remove(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Writes a comment, and a line `NAME="value"` for each variable.
+/// Writes a comment, and a line `NAME="value"` for each variable. The comments that an operator has
+/// added to the file stay above the variable that followed them.
 pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Result<(), Error> {
     let mut text = format!("# {comment}\n");
+    let (mut comments, mut pending) = (BTreeMap::<&str, String>::new(), String::new());
+    let present = if path.exists() { read(path)? } else { String::new() };
+    for line in present.lines().map(str::trim).filter(|line| *line != text.trim()) {
+        if line.starts_with(['#', ';']) {
+            pending += &format!("{line}\n");
+        } else if let Some((name, _)) = line.trim_start_matches("export ").split_once('=')
+            && variables.contains_key(name.trim())
+        {
+            *comments.entry(name.trim()).or_default() += &mem::take(&mut pending);
+        }
+    }
     for (name, value) in variables {
+        text += comments.get(name.as_str()).map_or("", String::as_str);
         if name.contains(char::is_control) || value.contains(char::is_control) {
             return Err(Error(format!("{name:?} must not contain control characters")));
         }
@@ -97,7 +111,7 @@ pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Res
             SPECIAL.iter().fold(value.clone(), |it, one| it.replace(*one, &format!("\\{one}")));
         text += &format!("{name}=\"{value}\"\n");
     }
-    write(path, &text)
+    write(path, &(text + &pending))
 }
 
 /// Reads lines `NAME=value`, with or without quotes and `export`.
@@ -150,6 +164,10 @@ mod tests {
         assert_eq!(read_variables(&path).unwrap(), variables);
         write(&path, "\u{feff}A = 1\r\n\r\n\texport B='2'\r\n").unwrap();
         assert_eq!(Vec::from_iter(read_variables(&path).unwrap().into_values()), ["1", "2"]);
+        write(&path, "# head\n# about B\r\nexport B=1\nA=1\n; last").unwrap();
+        let edited = ["A", "B"].map(|name| (name.to_owned(), "2".to_owned())).into();
+        write_variables(&path, "head", &edited).unwrap();
+        assert_eq!(read(&path).unwrap(), "# head\nA=\"2\"\n# about B\nB=\"2\"\n; last\n");
         write(&path, "A=1\nB=\"2").unwrap();
         assert!(read_variables(&path).unwrap_err().to_string().contains("conf:2"));
     }

@@ -34,12 +34,14 @@ pub(crate) async fn of(pilot: &Pilot, proposal: &Proposal) -> Vec<ConfigConseque
             continue;
         };
         let assumed = || report.settings.clone().into_iter().chain(proposal.next.clone()).collect();
-        let after: Variables = report.proposed.clone().unwrap_or_else(assumed);
+        let mut after: Variables = report.proposed.clone().unwrap_or_else(assumed);
         let mut before = report.settings.clone();
         // A member shows no recipients while its backups are stopped.
-        let stored = proposal.present.get(RECIPIENTS);
-        if stored != proposal.next.get(RECIPIENTS) {
-            before.extend(stored.map(|it| (RECIPIENTS.to_owned(), it.clone())));
+        for (values, shared) in [(&mut before, &proposal.present), (&mut after, &proposal.next)] {
+            if values.get(TARGET).is_none_or(String::is_empty) {
+                let list = shared.get(RECIPIENTS).or(report.flags.get(RECIPIENTS));
+                values.insert(RECIPIENTS.to_owned(), list.cloned().unwrap_or_default());
+            }
         }
         let change = Change { before: &before, after: &after };
         for consequence in change.consequences() {
@@ -149,8 +151,7 @@ impl Change<'_> {
 
     fn end_of_encryption(&self) -> Option<String> {
         let [before, after] = self.values(RECIPIENTS);
-        let is_stopping = matches!(self.values(TARGET), [former, ""] if !former.is_empty());
-        (!before.is_empty() && after.is_empty() && !is_stopping)
+        (!before.is_empty() && after.is_empty())
             .then(|| "new backups are not encrypted, and lack the CAs".to_owned())
     }
 

@@ -46,6 +46,11 @@ impl Leaks {
             refuse("the scheduled backups need another key; add --new-backup-key")
         } else if recipients.is_empty() {
             refuse("this replaces no key; name the former one with --leaked-backup-key")
+        } else if !new.is_empty() && next == present {
+            refuse(
+                "the scheduled backups use the new key, and not the leaked one; check that the two \
+                 are not swapped, and then omit --new-backup-key",
+            )
         } else {
             Ok(Self { machines, recipients, replacement: Some(next).filter(|it| *it != present) })
         }

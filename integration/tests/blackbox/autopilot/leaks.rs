@@ -9,7 +9,7 @@ use age::secrecy::ExposeSecret;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use harness::{READY_LINE, until};
-use integration::{Machine, PATIENCE};
+use integration::{Machine, PATIENCE, succeed};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -105,6 +105,29 @@ fn a_machine_that_missed_a_rotation_gets_nothing_with_the_new_public_ca() {
 }
 
 #[test]
+fn a_token_brings_back_a_member_that_runs_or_has_moved_after_a_missed_step() {
+    let ([a, _b, mut c], _) = three_machines(&[]);
+    let etcdctl = a.etcdctl();
+    let rotate_without = |machine: &mut Machine| {
+        etcdctl.run(&["ca", "start"]);
+        machine.stop();
+        ["reissue", "finish"].iter().for_each(|step| _ = etcdctl.run(&["ca", step, "--force"]));
+        etcdctl.run(&["token", "create"]).trim().to_owned()
+    };
+    let token = rotate_without(&mut c);
+    c.spawn(&["join"]).wait_for("this machine has missed a CA rotation");
+    let said = succeed(&mut c.command(&["join", &token, "--start=false"]));
+    assert!(said.contains("has new certificates"), "{said}");
+    c.wait_for(READY_LINE);
+    wait_for_roles(&etcdctl, "a b c", "");
+
+    let token = rotate_without(&mut c);
+    succeed(&mut c.change_address().command(&["move", "--force", "--start=false"]));
+    c.spawn(&["join", &token]).wait_for(READY_LINE);
+    assert!(etcdctl.run(&["member", "list"]).contains(&c.url()));
+}
+
+#[test]
 fn ca_start_asks_what_has_leaked_and_shuts_that_out_first() {
     let ([old, new], folder) = ([(); 2].map(|()| BackupKey::generate()), TempDir::new().unwrap());
     let (target, leaked) = (folder.path().to_str().unwrap(), old.recipient());
@@ -121,6 +144,7 @@ fn ca_start_asks_what_has_leaked_and_shuts_that_out_first() {
         ("--lost-machine=c --nothing-leaked", "contradicts"),
         (&format!("--lost-machine=c --leaked-backup-key={leaked}"), "add --new-backup-key"),
         (&format!("--lost-machine=c --new-backup-key={leaked}"), "replaces no key"),
+        (&format!("--leaked-backup-key={} --new-backup-key={leaked}", new.recipient()), "swapped"),
         (&format!("--leaked-backup-key={}", old.private()), "no public key"),
     ] {
         check_fails(&etcdctl, &format!("ca start {flags}"), why);
@@ -129,6 +153,9 @@ fn ca_start_asks_what_has_leaked_and_shuts_that_out_first() {
 
     let (has_started, shown) = converse(&etcdctl, "ca start", &["c", &leaked, &new.recipient()]);
     assert!(has_started && shown.contains("Removed the machine \"c\""), "{shown}");
+    c.change_address()
+        .spawn(&["move", "--force"])
+        .wait_for("cannot move: this machine was removed");
     assert!(!disk.gets_certificates(&a) && etcdctl.json(&["token", "list"]) == json!([]));
     check_fails(&etcdctl, "ca start --lost-machine=b", "may have leaked too");
     check_fails(&etcdctl, "config unset backup-encrypt-to", "has leaked");

@@ -178,7 +178,10 @@ fn a_setting_that_destroys_or_exposes_something_says_so_first() {
     for key in ["one", "two", "three"] {
         put_and_wait_for_backup(&etcdctl, key, target);
     }
+    assert!(remarks(&etcdctl, "config set backup-target=").contains("backups stop"));
     let plain = format!("config set backup-encrypt-to= backup-target={other}");
+    check_fails(&etcdctl, &plain, "not encrypted");
+    remarks(&etcdctl, "config unset backup-target");
     for (line, why) in
         [("config set backup-keep-for=1s", "): from backup 1 of"), (&plain, "not encrypted")]
     {
@@ -187,5 +190,4 @@ fn a_setting_that_destroys_or_exposes_something_says_so_first() {
         assert_eq!(etcdctl.run(&["config", "get"]), before);
         assert!(remarks(&etcdctl, &format!("{line} --yes")).contains(why));
     }
-    assert!(remarks(&etcdctl, "config set backup-target=").contains("backups stop"));
 }
