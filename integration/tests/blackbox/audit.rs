@@ -284,6 +284,26 @@ fn a_record_has_a_size_limit_and_keeps_its_writes() {
 }
 
 #[test]
+fn a_call_without_rights_that_times_out_counts_as_refused() {
+    let mut it = Audited::start(&[]);
+    it.run(&["user add root:secret", "auth enable"]);
+    // Without the second voter, no transaction gets as far as its denial.
+    it.ctl.run(&[
+        "member",
+        "add",
+        "absent",
+        "--peer-urls=http://127.0.0.1:1",
+        "--user=root:secret",
+    ]);
+    let puts = String::from_iter((0..128).map(|at| format!("put {at:0200} v\n")));
+    it.ctl.flags.push("--command-timeout=2s".to_owned());
+    it.ctl.attempt_with_input(&["txn"], &format!("\n{puts}\n\n")).unwrap_err();
+    let text = it.text();
+    let record = text.lines().find(|line| line.contains("KV/Txn")).expect(&text);
+    assert!(record.contains("\"unknown\"") && record.len() <= 5 << 10, "{record}");
+}
+
+#[test]
 fn only_a_revocation_that_deletes_keys_has_a_revision() {
     let it = Audited::start(&[]);
     let grant =

@@ -8,6 +8,7 @@ use proto::autopilotpb::CertIssueResponse;
 use proto::{Reason, etcdserverpb as pb, spliced, v3electionpb, v3lockpb};
 use services::v2::Failure;
 use services::{Caller, SplicedRange};
+use state::auth::{self, Access, Auth};
 use tonic::{Code, Status};
 use units::{LeaseId, Revision};
 
@@ -199,8 +200,29 @@ impl<'a> AuditRecord<'a> {
             || field == "role" && self.shared.handle.peek(|it| it.auth.roles().any(|it| it == name))
     }
 
+    /// Whether the call has had no effect. Any client can also cancel a call before it is denied.
     fn is_refused(&self) -> bool {
-        matches!(self.result, CallResult::Denied | CallResult::Failed)
+        match self.result {
+            CallResult::Ok => false,
+            CallResult::Denied | CallResult::Failed => true,
+            CallResult::Unknown => !self.shared.handle.peek(|state| self.is_permitted(&state.auth)),
+        }
+    }
+
+    /// Whether the caller has the rights to change something with this call.
+    fn is_permitted(&self, auth: &Auth) -> bool {
+        let (user, keys) = (self.verified_user(), &self.subject.keys);
+        let caller = auth::Caller { user, revision: auth.revision() };
+        let mut writes = keys.iter().filter(|it| it.operation.is_write()).peekable();
+        let is_change = keys.is_empty() || writes.peek().is_some();
+        let allows =
+            |it: &KeyAccess| auth.check(caller, Access::Write, &it.key, &it.range_end).is_ok();
+        !auth.is_enabled() || !user.is_empty() && is_change && writes.all(allows)
+    }
+
+    /// The user, unless a login has only claimed the name.
+    fn verified_user(&self) -> &str {
+        self.user.as_deref().filter(|_| self.subject.claimed_user.is_none()).unwrap_or_default()
     }
 
     fn line(&self) -> Vec<u8> {
@@ -266,9 +288,9 @@ impl Drop for AuditRecord<'_> {
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }
-            match (self.is_refused(), self.user.as_deref().unwrap_or_default()) {
-                (true, user) => self.log.push_refusal(user, &self.line(), Instant::now()),
-                (false, _) => self.log.push(&self.line()),
+            match self.is_refused() {
+                true => self.log.push_refusal(self.verified_user(), &self.line(), Instant::now()),
+                false => self.log.push(&self.line()),
             }
         }
     }
