@@ -130,7 +130,46 @@ fn the_chart_warns_about_an_issuer_without_a_trust_bundle() {
         finish(Process::spawn(helm.env("KUBECONFIG", "/dev/null"), None)).unwrap()
     };
     assert!(notes("replicas=3").contains("trust its whole root"));
-    assert!(!notes("tls.trustBundle.secret=own").contains("trust its whole root"));
+    assert!(!notes("tls.trustBundle.configMap=own").contains("trust its whole root"));
+}
+
+#[test]
+fn an_update_stops_at_the_first_pod_that_refuses_clients() {
+    let site = Site::start();
+    let values = "--values=/run/values.yaml --set=tls.peerSecret=own-peer";
+    site.run(&format!("helm install etcd {CHART} {values} --wait"));
+    let survivors = "kubectl get pods etcd-0 etcd-1 --output=jsonpath={..containerID}";
+    let containers = site.run(survivors);
+    // This CA has signed only the certificates of the peers.
+    let bundle = "tls.trustBundle.configMap=issuer,tls.trustBundle.key=own.crt";
+    let line = upgrade(&format!("{bundle},hook.timeoutSeconds=60"));
+    let helm = site.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
+    wait_for("etcd-2 does not serve this hook", || site.attempt("kubectl logs job/etcd-resume"));
+    finish(helm).expect_err("the update is paused");
+    assert_eq!(site.run(survivors), containers);
+    site.run("helm rollback etcd 1");
+    site.check(3);
+}
+
+/// This is the usual way to change the volume template.
+#[test]
+fn an_upgrade_without_the_statefulset_keeps_the_quorum() {
+    let site = Site::start();
+    site.run(&format!(
+        "helm install etcd {CHART} --values=/run/values.yaml --set=replicas=5 --wait"
+    ));
+    let orphan = "kubectl delete statefulset etcd --cascade=orphan";
+    site.run(orphan);
+    site.run(&upgrade("replicas=3"));
+    site.check(3);
+
+    site.run(orphan);
+    site.run("kubectl delete pod etcd-0");
+    wait_for("silent", || site.attempt(&etcdctl("autopilot status")));
+    site.attempt(&upgrade("flags.no-such-flag=1,hook.timeoutSeconds=20")).expect_err("a refusal");
+    site.attempt("kubectl get statefulset etcd").expect_err("nothing has changed");
+    site.run(&format!("helm upgrade etcd {CHART} --values=/run/values.yaml --no-hooks"));
+    site.check(3);
 }
 
 #[test]
@@ -208,6 +247,7 @@ fn the_chart_rejects_values_that_cannot_work() {
         ("replicas=5,flags.force-new-cluster=true", "name one in recoverFrom"),
         ("recoverFrom=etcd-3", "must name a pod"),
         ("tls.trustBundle.secret=a", "has no effect without"),
+        ("tls.peerSecret=a,tls.trustBundle.secret=b", "needs tls.trustBundle.key"),
         ("tls.trustBundle.secret=a,tls.trustBundle.configMap=b", "only one of"),
     ] {
         let error = render(values).expect_err(values);

@@ -50,7 +50,9 @@ tls:
   trustBundle:
     secret: ""
     configMap: ""
-    key: ca.crt
+    # A Secret needs this: cert-manager puts an issuer's own certificate into tls.crt, and its root
+    # into ca.crt. For a ConfigMap, the default is ca.crt.
+    key: ""
   # Lets cert-manager provide the Secrets that are not named above.
   certManager:
     enabled: false

@@ -8,11 +8,14 @@
 mod api;
 
 use std::env;
+use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use http::Method;
+use proto::autopilotpb::MemberStatus;
 use serde_json::{Value, json};
+use urls::Url;
 
 use self::api::KubernetesApi;
 use super::autopilot;
@@ -83,6 +86,7 @@ enum Strategy {
 #[derive(Clone, Debug, Default)]
 struct PodState {
     name: String,
+    address: String,
     is_ready: bool,
     /// Whether its member runs, and so may vote although it is not ready.
     is_running: bool,
@@ -92,8 +96,7 @@ struct PodState {
 
 fn pause(call: &Call) -> Result<(), Failure> {
     let api = KubernetesApi::in_pod(call)?;
-    // Argo CD runs this hook before an installation, too.
-    let Some(set) = api.statefulset(Method::GET, None)? else { return Ok(()) };
+    let Some(set) = api.statefulset(Method::GET, None)? else { return adopt(call, &api) };
     // Helm checks this earlier, but `helm template` cannot. The chart of release 0.1.4 neither
     // sets the variable nor lets the jobs be read.
     let wanted = env::var("ETCDD_FOUNDERS").ok();
@@ -133,6 +136,49 @@ fn pause(call: &Call) -> Result<(), Failure> {
         Some(_) => Strategy::OnDelete,
     };
     api.statefulset(Method::PATCH, Some(strategy.patch(call))).map(drop)
+}
+
+/// Without a StatefulSet, nothing can be paused. Argo CD runs the first hook before an
+/// installation, and operators delete a StatefulSet without its pods to change the volume template.
+fn adopt(call: &Call, api: &KubernetesApi<'_>) -> Result<(), Failure> {
+    let wanted = json!({ "spec": { "replicas": call.flags.strings("members").len() } });
+    let pods = pods(call, api, &wanted)?;
+    let Some(ready) = pods.iter().find(|pod| pod.is_ready) else { return Ok(()) };
+    if let Some(why) = check_pod(call, ready, "") {
+        let how = "without the StatefulSet, an update could cost the quorum; first recreate it by \
+                   an upgrade with --no-hooks that leaves the pods as they are";
+        return Err(Failure::new(Exit::Error, format!("{why}; {how}")));
+    }
+    autopilot::set(call)
+}
+
+/// Why a ready pod refuses this hook, or misses a voter other than `exempt`. The probes need no
+/// certificate, and the Service may lead to another pod.
+fn check_pod(call: &Call, pod: &PodState, exempt: &str) -> Option<String> {
+    match members_at(call, pod) {
+        Ok(members) => {
+            let silent =
+                members.iter().find(|it| it.is_voter && !it.answers && it.name != exempt)?;
+            Some(format!("the voter {} does not respond", silent.name))
+        }
+        Err(failure) => {
+            let why = failure.message.unwrap_or_default();
+            Some(format!("{} does not serve this hook, so check its TLS settings: {why}", pod.name))
+        }
+    }
+}
+
+/// Connects to the pod's address, and expects the certificate for the Service.
+fn members_at(call: &Call, pod: &PodState) -> Result<Vec<MemberStatus>, Failure> {
+    let mut settings = call.settings()?.clone();
+    let invalid = |what: &str| Failure::arguments(format!("{what:?} is not a valid address"));
+    let endpoint = &settings.endpoints[0];
+    let service: Url = endpoint.parse().map_err(|_| invalid(endpoint))?;
+    let host = pod.address.parse().map_err(|_| invalid(&pod.address))?;
+    let address = SocketAddr::new(host, service.port());
+    settings.endpoints = vec![format!("{}://{address}", service.scheme())];
+    settings.tls.iter_mut().for_each(|tls| tls.server_name = Some(service.host().to_owned()));
+    Ok(call.answer(call.client_with(&settings)?.autopilot_status(Default::default()))?.members)
 }
 
 /// Whether the job of the second hook was created together with this one. Helm and Argo CD create
@@ -193,24 +239,22 @@ fn advance(call: &Call, api: &KubernetesApi<'_>) -> Result<Option<String>, Failu
         if !pods.iter().any(|pod| pod.is_ready) {
             return Ok(Some("no pod is ready".to_owned()));
         }
+        // The updates end with the first pod, which no step has checked yet.
+        let last = pods.iter().find(|pod| pod.is_ready);
         if partition.is_none() {
             // The first hook may have had no quorum for this.
             autopilot::set(call)?;
-        } else if let Err(failure) = autopilot::cluster(call) {
-            // The probes need no certificate, so ready pods can still refuse all clients.
-            return Ok(failure.message.or(Some("the updated pods do not respond".to_owned())));
+        } else if let Some(failure) = last.and_then(|pod| members_at(call, pod).err()) {
+            return Ok(Some(failure.message.unwrap_or_default()));
         }
         let is_done = request(Strategy::Unpaused)?.is_some();
         return Ok((!is_done).then(|| "the StatefulSet keeps changing".to_owned()));
     }
     if let Some(next) = next.filter(|_| pods.iter().all(|pod| pod.is_ready)) {
         // The pods of a dead node count as ready for about a minute.
-        let members = match autopilot::cluster(call) {
-            Ok((_, members)) => members,
-            Err(failure) => return Ok(Some(failure.message.unwrap_or_default())),
-        };
-        if let Some(silent) = members.iter().find(|it| it.is_voter && !it.answers) {
-            return Ok(Some(format!("the voter {} does not respond", silent.name)));
+        let mut others = pods.iter().filter(|pod| pod.name != pods[next].name);
+        if let Some(why) = others.find_map(|pod| check_pod(call, pod, &pods[next].name)) {
+            return Ok(Some(why));
         }
         request(Strategy::Partition(next))?;
         return Ok(Some(format!("{} is restarting", pods[next].name)));
@@ -247,6 +291,7 @@ fn pods(call: &Call, api: &KubernetesApi<'_>, set: &Value) -> Result<Vec<PodStat
         let list = |field: &str| pod["status"][field].as_array().into_iter().flatten();
         Ok(PodState {
             name,
+            address: pod["status"]["podIP"].as_str().unwrap_or_default().to_owned(),
             is_ready: list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True"),
             is_running: list("containerStatuses")
                 .any(|it| it["name"] == "etcdd" && it["state"]["running"].is_object()),
@@ -302,7 +347,7 @@ mod tests {
                 is_ready: letter == 'r',
                 is_running: "ru".contains(letter),
                 is_outdated: letter != 'n',
-                uid: Value::Null,
+                ..PodState::default()
             }));
             let chosen = replaceable(&pods, letters.len().try_into().unwrap());
             assert_eq!(String::from_iter(chosen.iter().map(|pod| &*pod.name)), expected);
