@@ -20,7 +20,7 @@ use super::launch::{self, quoted};
 use super::restore::{self, Source};
 use super::site::{self, MemberFlags, Site, say};
 
-pub(super) static FLAGS: [Flag; 17] = [
+pub(super) static FLAGS: [Flag; 18] = [
     site::ADDRESS,
     Flag::new(
         "authority-cert",
@@ -45,6 +45,11 @@ pub(super) static FLAGS: [Flag; 17] = [
     ),
     Flag::new("rev", FlagType::Int, "restore exactly this revision"),
     Flag::new("skip-hash-check", FlagType::Bool, "accept data that does not match the saved hash"),
+    Flag::new(
+        "skip-newest-key",
+        FlagType::Bool,
+        "restore without the key of the newest backup; this can undo a CA rotation",
+    ),
     site::START,
     Flag::new(
         "time",
@@ -67,8 +72,8 @@ const RESTORED: &str = "restored";
 const TOKEN_LIFE: Duration = Duration::from_secs(24 * 3_600);
 
 /// The flags that only a restore uses.
-const RESTORE_FLAGS: [&str; 6] =
-    ["identity-file", "number", "restore", "rev", "skip-hash-check", "time"];
+const RESTORE_FLAGS: [&str; 7] =
+    ["identity-file", "number", "restore", "rev", "skip-hash-check", "skip-newest-key", "time"];
 
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, target) =

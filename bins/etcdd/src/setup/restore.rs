@@ -1,7 +1,7 @@
 //! What `etcdd init --restore` takes from the backups, and checks in them.
 
 use autopilot::{Heritage, backups};
-use backup::{Manifest, RestorePoint};
+use backup::{Manifest, RestorePoint, Store};
 use member::{BackupConfig, Config, RestoreConfig};
 use pki::Credential;
 use proto::autopilotpb::Registry;
@@ -19,8 +19,9 @@ pub(super) struct Source {
     pub(super) restore: RestoreConfig,
     /// Whether it is a snapshot file. That says nothing about where the backups go.
     pub(super) is_snapshot: bool,
-    /// From the newest backup that the key opens, so that an earlier point undoes no CA rotation.
+    /// From the newest backup if possible, so that an earlier point undoes no CA rotation.
     pub(super) heritage: Option<Heritage>,
+    is_heritage_current: bool,
 }
 
 /// Finds the backup to restore, and tries the key. Without a restore, there must be no backup.
@@ -59,11 +60,7 @@ pub(super) async fn examine_backups(
     (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
     config.saves = false;
     let store = backups::open_to_restore(&config)?;
-    let (flags, mut restore) = (site.flags, RestoreConfig::default());
-    [restore.number, restore.revision] =
-        ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
-    restore.time = flags.given("time").then(|| flags.string("time").to_owned());
-    (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
+    let mut restore = requested_restore(site);
     let point = backups::restore_point(&restore)?;
     let selection = backup::select(&store, point).await?;
     let (backup, revision) = (selection.backup.clone(), selection.revision);
@@ -85,14 +82,60 @@ pub(super) async fn examine_backups(
             newest.number
         );
     }
-    let sealed = store
-        .authorities(&newest)
-        .into_iter()
-        .chain([store.authorities(&backup)?])
-        .find(|text| !text.is_empty());
-    let heritage = sealed.as_deref().map(serde_json::from_str).transpose();
-    let heritage = heritage.map_err(|_| "the authorities in the backup are malformed")?;
-    Ok(Some(Source { config, backup, revision, newest, restore, is_snapshot, heritage }))
+    let (heritage, is_heritage_current) = read_heritage(site, &store, &backup, &newest)?;
+    Ok(Some(Source {
+        config,
+        backup,
+        revision,
+        newest,
+        restore,
+        is_snapshot,
+        heritage,
+        is_heritage_current,
+    }))
+}
+
+fn requested_restore(Site { flags, .. }: &Site<'_>) -> RestoreConfig {
+    let mut restore = RestoreConfig::default();
+    [restore.number, restore.revision] =
+        ["number", "rev"].map(|name| flags.given(name).then(|| flags.int(name)));
+    restore.time = flags.given("time").then(|| flags.string("time").to_owned());
+    (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
+    restore
+}
+
+/// The CAs and the revocations, and whether they are from the newest backup. Those of an earlier
+/// one may have leaked, and may have been replaced since.
+fn read_heritage(
+    site: &Site<'_>,
+    store: &Store,
+    backup: &Manifest,
+    newest: &Manifest,
+) -> Result<(Option<Heritage>, bool), String> {
+    let earlier = store.authorities(backup)?;
+    let current = match store.authorities(newest) {
+        Err(_) if site.flags.bool("skip-newest-key") => String::new(),
+        result => result.map_err(|error| {
+            format!(
+                "{error}; the newest backup has the current CAs, so add its key to the identity \
+                 file; if that key is lost, pass --skip-newest-key"
+            )
+        })?,
+    };
+    let is_current = !current.is_empty();
+    let Some(text) = [current, earlier].into_iter().find(|text| !text.is_empty()) else {
+        return Ok((None, false));
+    };
+    if !is_current {
+        eprintln!(
+            "Warning: unless this machine has newer CAs, those of backup {} return; if they were \
+             rotated since, rotate them again",
+            backup.number
+        );
+    }
+    let heritage =
+        serde_json::from_str(&text).map_err(|_| "the CAs in the backup are malformed")?;
+    Ok((Some(heritage), is_current))
 }
 
 /// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
@@ -152,7 +195,8 @@ pub(super) fn update_registry(
     if !source.is_snapshot {
         newest.history().clone_into(&mut registry.restored_from);
     }
-    match heritage.as_ref().and_then(|it| it.configuration.clone()) {
+    let current = heritage.as_ref().filter(|_| source.is_heritage_current);
+    match current.and_then(|it| it.configuration.clone()) {
         Some(current) => (registry.flags, settings) = current,
         None if backup.number != newest.number => settings.extend(site.directory.cache().settings),
         None => {}
@@ -167,7 +211,7 @@ pub(super) fn update_registry(
         settings.entry("backup-encrypt-to".into()).and_modify(|it| it.clone_from(&recipients));
         registry.flags.insert("backup-encrypt-to".into(), recipients);
     }
-    replace_leaked_recipients(site, registry, &mut settings);
+    replace_leaked_recipients(site, config, registry, &mut settings);
     for (name, value) in config.live_settings() {
         let is_given = |it: &String| {
             *it == name || [it, &name].iter().all(|it| it.starts_with("auto-compaction-"))
@@ -184,18 +228,24 @@ pub(super) fn update_registry(
     settings
 }
 
-/// The backups may be from before `ca start` has replaced a leaked key. A machine that knows of the
-/// leak also knows the replacement.
-fn replace_leaked_recipients(site: &Site<'_>, registry: &Registry, settings: &mut MemberFlags) {
+/// The backups and the machine's own flags may be from before `ca start` has replaced a leaked key.
+fn replace_leaked_recipients(
+    site: &Site<'_>,
+    config: &Config,
+    registry: &Registry,
+    settings: &mut MemberFlags,
+) {
     const NAME: &str = "backup-encrypt-to";
     let leaked = site.directory.ca_state().map(|it| it.leaked_recipients).unwrap_or_default();
-    let is_leaked = |list: &String| list.split(',').any(|it| leaked.contains(it));
-    if !settings.get(NAME).or(registry.flags.get(NAME)).is_some_and(is_leaked) {
+    let is_leaked = |list: &&String| list.split(',').any(|it| leaked.contains(it));
+    let (own, cached) = (config.live_settings(), site.directory.cache().settings);
+    let flags = [&own, &registry.flags].map(|it| it.get(NAME));
+    if !settings.get(NAME).map_or(flags.iter().flatten().any(is_leaked), |it| is_leaked(&it)) {
         return;
     }
-    match site.directory.cache().settings.remove(NAME).filter(|it| !it.is_empty() && !is_leaked(it))
-    {
-        Some(list) => _ = settings.insert(NAME.to_owned(), list),
+    let mut known = [cached.get(NAME)].into_iter().chain(flags).flatten();
+    match known.find(|it| !it.is_empty() && !is_leaked(it)) {
+        Some(list) => _ = settings.insert(NAME.to_owned(), list.clone()),
         None => eprintln!(
             "Warning: a backup key has leaked; replace it with `etcdctl config set {NAME}`"
         ),
