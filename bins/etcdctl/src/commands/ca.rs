@@ -250,7 +250,8 @@ fn print_with(call: &Call, status: &CaStatusResponse, next: &str) -> Result<(), 
     let text = match &*status.phase {
         _ if status.dependents.is_empty() => next.to_owned(),
         "idle" => format!(
-            "After a missed rotation, a member needs `etcdd join` with a new token:\n{table}{next}"
+            "After a missed rotation, a member needs `etcdd join` with a new token. Until then, \
+             stop it, or the old keys can read its data:\n{table}{next}"
         ),
         _ => format!("These depend on the old CAs:\n{table}{next}"),
     };

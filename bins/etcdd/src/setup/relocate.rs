@@ -2,7 +2,7 @@
 //!
 //! The cluster is changed first, and the machine's files follow. Each step can be repeated.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpListener};
 
 use autopilot::certificates;
 use autopilot::enrolment::{self, EnrolmentError, MoveStep};
@@ -79,6 +79,10 @@ pub(super) async fn move_to(
     request(MoveStep::Check).await?;
     launch::stop_unit(site)?;
     let moving = async {
+        // No peer checks this for a forced move.
+        if is_alone && is_serving(directory, &former).await? {
+            return Err("this machine's member still runs; stop it first".to_owned());
+        }
         site::check_reachable(&moved).await?;
         check_with_peers(directory, &peers, (&former, &moved), quorum).await?;
         request(MoveStep::Commit).await
@@ -97,6 +101,15 @@ pub(super) async fn move_to(
     launch::verify_if_new(site)?;
     let (name, url) = (moved.name, &flags["advertise-client-urls"]);
     say(&format!("{name} has moved to {url}. Update the clients and load balancers that list it."))
+}
+
+/// Whether a member of this cluster responds at this machine's former address, which is local.
+async fn is_serving(directory: &MachineDir, former: &Credential) -> Result<bool, String> {
+    let url = site::url_of(former)?;
+    if TcpListener::bind((url.host(), 0)).is_err() {
+        return Ok(false);
+    }
+    Ok(enrolment::greet(&[url], &directory.ca_state()?.fingerprints()).await.is_ok())
 }
 
 /// A firewall can block the new address, although it works on the machine itself.

@@ -70,6 +70,7 @@ impl Change<'_> {
             self.quota(),
             self.names(),
             self.retention(),
+            self.interval(),
             self.dropped_recipients(),
         ];
         let others = others.into_iter().flatten().map(|text| (text, false));
@@ -139,6 +140,12 @@ impl Change<'_> {
             (_, [before, after]) => (self.is_shorter(KEEP_FOR))
                 .then(|| format!("backups are kept for {after} instead of {before}")),
         }
+    }
+
+    fn interval(&self) -> Option<String> {
+        let [before, after] = self.values("backup-interval");
+        let is_longer = go::parse_duration(after).ok()? > go::parse_duration(before).ok()?;
+        is_longer.then(|| format!("a backup is saved every {after} instead of every {before}"))
     }
 
     fn dropped_recipients(&self) -> Option<String> {
@@ -212,6 +219,7 @@ mod tests {
             ("quota-backend-bytes=10", "quota-backend-bytes=9", "9 bytes, instead of 10"),
             ("tls-san=a.example,b.example", "tls-san=b.example", "drops a.example;"),
             ("%target=/b", "%target=/b %keep-for=1m", "kept for 1m0s instead of 168h"),
+            ("%target=/b", "%target=/b %interval=9h", "every 9h0m0s instead"),
             ("%target=/b", "", "backups stop"),
             ("%target=/b %encrypt-to=age1a", "%target=/c", "not encrypted, and"),
         ] {

@@ -46,6 +46,10 @@ pub fn apply(pilot: &Pilot) {
         rules.spared_keys = state.spared_keys;
     }
     pilot.listeners.peers.set_rules(rules.clone());
+    // Release 0.1.4 does not replace a revoked certificate, and the quorum may need such a member.
+    if pilot.can_exclude_leaks() {
+        pilot.listeners.dialed.set_rules(rules.clone());
+    }
     for (user, time) in &registry.revoked_users {
         let issued = UNIX_EPOCH + Duration::from_secs(time.unsigned_abs());
         rules.common_names.insert(user.clone(), issued);

@@ -116,7 +116,7 @@ async fn all_within(
     let config = &pilot.config;
     let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
         .with_connect_timeout(config.connect_timeout())
-        .with_revocations(Some(&pilot.listeners.peers));
+        .with_revocations(Some(&pilot.listeners.dialed));
     let mut members = Vec::from_iter(pilot.cluster().1.current.values().cloned());
     members.sort_by(|one, other| one.name.cmp(&other.name));
     let ask = |member: Member| async move {
@@ -215,13 +215,14 @@ async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Sta
     }
     report.clients.sort_by_key(|client| (!client.is_old, client.expires));
     report.clients.truncate(CLIENTS_MAX);
+    let peers = [&listeners.peers, &listeners.dialed].map(|it| it.connected()).concat();
     Ok(MemberReport {
         flags: pilot.config.cluster.autopilot.inherited_flags.clone(),
         ca_version: state.version,
         has_all_keys: pilot.complete_keyring().is_ok(),
         uses_newest_cas: directory.is_certified_by(state.newest()),
         own_keys: pilot.run.peer_keys.lock().clone(),
-        peer_keys: listeners.peers.connected().iter().map(ParsedCertificate::public_key).collect(),
+        peer_keys: peers.iter().map(ParsedCertificate::public_key).collect(),
         ..report
     })
 }

@@ -50,6 +50,8 @@ pub struct Listeners {
     pub metrics: Revocations,
     /// Of the peer URLs.
     pub peers: Revocations,
+    /// Of the connections that the member opens to its peers.
+    pub dialed: Revocations,
 }
 
 /// What the pilot knows only until the member stops.

@@ -34,7 +34,8 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     let (registry, can_revoke_unlisted) = (pilot.cluster().0, pilot.handle.can_revoke_unlisted());
     let selector = Selector::new(pilot, &registry, name);
     let is_of = |it: &Machine| selector.serial.starts_with(&pki::serial_prefix(&it.hash));
-    if !pilot.is_upgraded() && registry.machines.iter().any(is_of) {
+    let machine = registry.machines.iter().find(|it| is_of(it));
+    if !pilot.is_upgraded() && machine.is_some() {
         return Err(Status::failed_precondition(
             "until `etcdctl upgrade finish`, a machine cannot replace a revoked certificate; \
              finish the upgrade, or remove the machine",
@@ -69,6 +70,10 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     if !can_revoke_unlisted && !selector.is_serial && !certificates.is_empty() {
         warnings.push(format!("{BEFORE_UPGRADE}; repeat this command afterwards"));
     }
+    if machine.is_some() && !pilot.can_exclude_leaks() {
+        let why = "members still connect to a revoked peer.pem, and a 0.1.4 machine keeps its file";
+        warnings.push(format!("until `etcdctl upgrade finish`, {why}"));
+    }
     // A member applies all revocations before it reports.
     for (member, report) in ask_members(pilot).await {
         if !report.is_ok_and(|it| !it.is_behind) {
@@ -78,7 +83,11 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
             ));
         }
     }
-    let if_none = selector.explain_no_match(pilot);
+    let mut if_none = selector.explain_no_match(pilot);
+    if let Some(Machine { name, .. }) = machine {
+        if_none +=
+            &format!("; it looks like one of the machine {name:?}, which does not report it");
+    }
     Ok(message!(RevocationReport {
         certificates: certificates,
         if_none: if_none,

@@ -49,8 +49,12 @@ impl AutopilotTasks {
     pub(crate) fn new(handle: &Handle, Plan { config, security, .. }: &Plan) -> Self {
         let [clients, metrics, peers] = [&security.clients, &security.metrics, &security.peers]
             .map(|it| it.as_ref().map(|it| it.revocations().clone()).unwrap_or_default());
-        let pilot =
-            Pilot::new(handle, config).with_listeners(Listeners { clients, metrics, peers });
+        let pilot = Pilot::new(handle, config).with_listeners(Listeners {
+            clients,
+            metrics,
+            peers,
+            dialed: security.dialed.clone(),
+        });
         let mut tasks = JoinSet::new();
         tasks.spawn(autopilot::listener_rules::follow(pilot.clone()));
         #[cfg(feature = "backups")]

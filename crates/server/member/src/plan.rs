@@ -464,7 +464,7 @@ impl Plan {
         sink: Arc<dyn Sink>,
     ) -> Result<(Arc<dyn Transport>, PeerServices), Error> {
         let site = self.transport_site(identity, among_peers);
-        let revocations = self.security.peers.as_ref().map(tls::Acceptor::revocations);
+        let revocations = Some(&self.security.dialed);
         let carrier = self.chosen.transport.start_with_revocations(site, sink, revocations);
         let Carrier { transport, served, visitors } =
             carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;

@@ -20,6 +20,8 @@ pub(crate) struct Security {
     pub(crate) metrics: Option<Acceptor>,
     /// Accepts peers, if a peer URL of this member uses TLS.
     pub(crate) peers: Option<Acceptor>,
+    /// The revocations for the connections that this member opens to its peers.
+    pub(crate) dialed: tls::Revocations,
     /// The settings for connections between peers, whichever transport uses them.
     pub(crate) among_peers: tls::Settings,
 }
@@ -64,7 +66,7 @@ impl Security {
         if let Some(acceptor) = &metrics {
             acceptor.config().map_err(Error::Tls)?;
         }
-        Ok(Self { clients, metrics, peers, among_peers })
+        Ok(Self { clients, metrics, peers, dialed: tls::Revocations::default(), among_peers })
     }
 
     /// Warns if a program that is no member can use a peer URL. It could send what a member sends,

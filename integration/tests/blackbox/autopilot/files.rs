@@ -64,7 +64,9 @@ fn a_move_accepts_the_unknown_variables_that_a_member_ignores() {
     let mut a = Machine::new("a");
     a.init(&[]);
     append_setting(&a, "ETCD_UNSUPPORTED_ARCH=arm");
-    a.stop().change_address().spawn(&["move"]).wait_for(READY_LINE);
+    let refused = a.change_address().command(&["move", "--start=false"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("still runs"), "{refused:?}");
+    a.stop().spawn(&["move"]).wait_for(READY_LINE);
 }
 
 /// The mount namespace has its own `/etc/etcdd`, and no systemd.

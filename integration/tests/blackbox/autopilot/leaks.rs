@@ -213,6 +213,8 @@ fn a_running_member_that_is_forced_out_does_not_look_healthy() {
         etcdctl.run(&["ca", step, "--force"]);
     }
     wait_for_line(&etcdctl, &["autopilot", "status"], &[" c ", "silent"]);
+    let doctor = String::from_utf8(etcdctl.output(&["doctor"], "").stdout).unwrap();
+    assert!(doctor.contains("2 of 3 voters are available"), "{doctor}");
     let drain = etcdctl.attempt(&["member", "drain", "b"]).unwrap_err();
     assert!(drain.contains("would cost the quorum"), "{drain}");
 }
@@ -232,4 +234,34 @@ fn a_restore_does_not_return_to_a_leaked_key() {
     let identity = identity.to_str().unwrap();
     a.init(&["--restore", target, "--identity-file", identity, "--", "--backup-target", other]);
     until("a backup", || new.reveals_key_of(&a, folders[1].path()));
+}
+
+#[test]
+fn a_restore_of_an_earlier_point_needs_the_newest_key() {
+    let ([old, new], mut a) = ([(); 2].map(|()| BackupKey::generate()), Machine::new("a"));
+    let folders = [(); 3].map(|()| TempDir::new().unwrap());
+    let [target, second, third] = folders.each_ref().map(|it| it.path().to_str().unwrap());
+    let leaked = format!("--backup-encrypt-to={}", old.recipient());
+    a.init(&["--", "--backup-target", target, "--backup-interval=1s", &leaked]);
+    let (etcdctl, identity) = (a.etcdctl(), a.folder.path().join("identity"));
+    put_and_wait_for_backup(&etcdctl, "before", target);
+    etcdctl.run(&["ca", "start", "--new-backup-key", &new.recipient()]);
+    ["reissue", "finish"].iter().for_each(|step| _ = etcdctl.run(&["ca", step]));
+    put_and_wait_for_backup(&etcdctl, "after", target);
+    fs::remove_dir_all(a.stop().file("data")).unwrap();
+
+    fs::write(&identity, old.private()).unwrap();
+    let restore =
+        ["--restore", target, "--number=1", "--identity-file", identity.to_str().unwrap()];
+    let mut fresh = Machine::new("fresh");
+    let flags = [&restore[..], &["--", "--backup-target", second]].concat();
+    fresh.check_refused(&[&["init"], &flags[..]].concat(), "add its key to the identity file");
+    a.init(&[&restore[..], &["--skip-newest-key", "--", "--backup-target", third]].concat());
+    a.wait_for("rotate them again");
+    until("a backup", || new.reveals_key_of(&a, folders[2].path()));
+    a.stop();
+
+    fs::write(&identity, [old.private(), new.private()].join("\n")).unwrap();
+    fresh.init(&flags);
+    assert_eq!(fs::read(fresh.file("ca.crt")).unwrap(), fs::read(a.file("ca.crt")).unwrap());
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, Release, Server, succeed};
+use integration::{Machine, PATIENCE, Release, Server, eventually, succeed};
 
 use super::identities::{Identity, cert_issue, certify};
 use super::{check_fails, remarks, three_machines, wait_for_roles};
@@ -98,6 +98,22 @@ fn a_voter_whose_certificate_was_revoked_in_its_absence_restores_the_quorum() {
     c.stop();
     b.spawn(&["join"]).wait_for("one is revoked");
     b.wait_for(READY_LINE);
+}
+
+#[test]
+fn a_revoked_certificate_of_release_0_1_4_keeps_the_quorum_until_upgrade_finish() {
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    for machine in [&mut a, &mut b] {
+        machine.program = Server::of_release(Release::V0_1_4).path;
+    }
+    let token = a.init(&["--voters=2"]);
+    b.spawn(&["join", &token]).wait_for(READY_LINE);
+    wait_for_roles(&a.etcdctl(), "a b", "");
+    a.program.clone_from(&Server::under_test().path);
+    a.stop().spawn(&["init"]).wait_for(READY_LINE);
+    let serial = Identity::of_file(Some(b.file("peer.pem"))).serial();
+    check_fails(&a.etcdctl(), &format!("cert revoke {serial}"), "until `etcdctl upgrade finish`");
+    eventually(PATIENCE, "a write", || a.etcdctl().attempt(&["put", "key", "1"]));
 }
 
 #[test]

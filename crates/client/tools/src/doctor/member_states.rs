@@ -402,15 +402,21 @@ impl Serialize for MemberId {
 }
 
 /// A member that cannot be asked is down if the member in this process has no connection to it.
+/// Without such a member, the leader decides.
 fn mark_disconnected(members: &mut [Member]) {
     let own = members.iter().find(|member| member.endpoint.is_none() && member.metrics.is_some());
-    let Some(Member { name, metrics: Some(metrics), .. }) = own.cloned() else { return };
+    let leads =
+        |it: &&Member| it.status.as_ref().is_some_and(|status| status.leader == Some(it.id));
+    let (is_own, judge) = (own.is_some(), own.or(members.iter().find(leads)).cloned());
+    let Some(Member { name, metrics: Some(metrics), .. }) = judge else { return };
     for member in members.iter_mut().filter(|member| member.state == MemberState::Unknown) {
         let active = metrics.labeled("etcd_network_active_peers", "Remote", &member.id.to_string());
-        member.is_connected = active.is_some_and(|connections| connections >= 1.0);
+        member.is_connected = is_own && active.is_some_and(|connections| connections >= 1.0);
         if active.is_some_and(|connections| connections < 1.0) {
             member.state = MemberState::Down;
-            member.problem = Some(format!("{name} has no connection to it"));
+            let cause = member.problem.take().filter(|_| !is_own);
+            let cause = cause.map(|it| format!("; {it}")).unwrap_or_default();
+            member.problem = Some(format!("{name} has no connection to it{cause}"));
         }
     }
 }
