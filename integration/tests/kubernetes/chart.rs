@@ -149,6 +149,12 @@ fn an_update_stops_at_the_first_pod_that_refuses_clients() {
     assert_eq!(site.run(survivors), containers);
     site.run("helm rollback etcd 1");
     site.check(3);
+
+    // Both new pods refuse the hook, and must not keep each other from the fix.
+    let line = upgrade(&format!("{bundle},replicas=5,hook.timeoutSeconds=60"));
+    site.attempt(&line).expect_err("the update is paused");
+    site.run(&upgrade("replicas=5,tls.trustBundle.configMap="));
+    site.check(5);
 }
 
 /// This is the usual way to change the volume template.
@@ -246,9 +252,7 @@ fn the_chart_rejects_values_that_cannot_work() {
         ("tls.serverSecret=a,tls.certManager.enabled=true", "from the same CA"),
         ("replicas=5,flags.force-new-cluster=true", "name one in recoverFrom"),
         ("recoverFrom=etcd-3", "must name a pod"),
-        ("tls.trustBundle.secret=a", "has no effect without"),
-        ("tls.peerSecret=a,tls.trustBundle.secret=b", "needs tls.trustBundle.key"),
-        ("tls.trustBundle.secret=a,tls.trustBundle.configMap=b", "only one of"),
+        ("tls.trustBundle.configMap=a", "has no effect without"),
     ] {
         let error = render(values).expect_err(values);
         assert!(error.contains(reason), "{error}");

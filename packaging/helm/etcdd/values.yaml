@@ -45,14 +45,11 @@ tls:
   clientSecret: ""
   # Whether clients need a certificate from the ca.crt of serverSecret.
   clientCertAuth: true
-  # The CAs that members trust for clients and peers, from a Secret or a ConfigMap. By default, they
-  # trust the ca.crt of serverSecret and peerSecret.
+  # A ConfigMap with the CAs that members trust for clients and peers. By default, they trust the
+  # ca.crt of serverSecret and peerSecret. List only your intermediate CAs, and not their root.
   trustBundle:
-    secret: ""
     configMap: ""
-    # A Secret needs this: cert-manager puts an issuer's own certificate into tls.crt, and its root
-    # into ca.crt. For a ConfigMap, the default is ca.crt.
-    key: ""
+    key: ca.crt
   # Lets cert-manager provide the Secrets that are not named above.
   certManager:
     enabled: false

@@ -144,7 +144,7 @@ fn adopt(call: &Call, api: &KubernetesApi<'_>) -> Result<(), Failure> {
     let wanted = json!({ "spec": { "replicas": call.flags.strings("members").len() } });
     let pods = pods(call, api, &wanted)?;
     let Some(ready) = pods.iter().find(|pod| pod.is_ready) else { return Ok(()) };
-    if let Some(why) = check_pod(call, ready, "") {
+    if let Some(why) = find_obstacle(call, &[ready], "") {
         let how = "without the StatefulSet, an update could cost the quorum; first recreate it by \
                    an upgrade with --no-hooks that leaves the pods as they are";
         return Err(Failure::new(Exit::Error, format!("{why}; {how}")));
@@ -152,20 +152,30 @@ fn adopt(call: &Call, api: &KubernetesApi<'_>) -> Result<(), Failure> {
     autopilot::set(call)
 }
 
-/// Why a ready pod refuses this hook, or misses a voter other than `exempt`. The probes need no
-/// certificate, and the Service may lead to another pod.
-fn check_pod(call: &Call, pod: &PodState, exempt: &str) -> Option<String> {
-    match members_at(call, pod) {
-        Ok(members) => {
-            let silent =
-                members.iter().find(|it| it.is_voter && !it.answers && it.name != exempt)?;
-            Some(format!("the voter {} does not respond", silent.name))
-        }
-        Err(failure) => {
-            let why = failure.message.unwrap_or_default();
-            Some(format!("{} does not serve this hook, so check its TLS settings: {why}", pod.name))
+/// Why a pod cannot restart: one of these others misses a voter other than `exempt`, an updated one
+/// refuses this hook, or none responds. The probes need no certificate, and the Service may lead to
+/// any pod.
+fn find_obstacle(call: &Call, others: &[&PodState], exempt: &str) -> Option<String> {
+    let mut refusals = Vec::new();
+    for pod in others {
+        match members_at(call, pod) {
+            Ok(members) => {
+                let mut silent = members.iter().filter(|it| it.is_voter && !it.answers);
+                if let Some(voter) = silent.find(|it| it.name != exempt) {
+                    return Some(format!("the voter {} does not respond", voter.name));
+                }
+            }
+            Err(failure) => {
+                let (name, why) = (&pod.name, failure.message.unwrap_or_default());
+                refusals.push(format!("{name} does not serve this hook; check its TLS: {why}"));
+                // The update may be what fixes an outdated one.
+                if !pod.is_outdated {
+                    return refusals.pop();
+                }
+            }
         }
     }
+    (refusals.len() == others.len()).then(|| refusals.pop()).flatten()
 }
 
 /// Connects to the pod's address, and expects the certificate for the Service.
@@ -252,8 +262,8 @@ fn advance(call: &Call, api: &KubernetesApi<'_>) -> Result<Option<String>, Failu
     }
     if let Some(next) = next.filter(|_| pods.iter().all(|pod| pod.is_ready)) {
         // The pods of a dead node count as ready for about a minute.
-        let mut others = pods.iter().filter(|pod| pod.name != pods[next].name);
-        if let Some(why) = others.find_map(|pod| check_pod(call, pod, &pods[next].name)) {
+        let others = Vec::from_iter(pods.iter().filter(|pod| pod.name != pods[next].name));
+        if let Some(why) = find_obstacle(call, &others, &pods[next].name) {
             return Ok(Some(why));
         }
         request(Strategy::Partition(next))?;

@@ -43,9 +43,7 @@ that release 0.1.3 lacks with a default of their own.
 {{- define "etcdd.trustVolume" -}}
 {{- $bundle := .Values.tls.trustBundle | default dict }}
 {{- $items := list (dict "key" ($bundle.key | default "ca.crt") "path" "ca.crt") | toJson }}
-{{- if $bundle.secret -}}
-- { name: trust, secret: { secretName: {{ quote $bundle.secret }}, items: {{ $items }} } }
-{{- else if $bundle.configMap -}}
+{{- if $bundle.configMap -}}
 - { name: trust, configMap: { name: {{ quote $bundle.configMap }}, items: {{ $items }} } }
 {{- end }}
 {{- end }}

@@ -21,14 +21,8 @@
   {{- if and (has "client" $tls.managed) (not (has "server" $tls.managed)) (not $tls.certManager.issuerRef) }}
     {{- fail "your own tls.serverSecret needs tls.clientSecret or tls.certManager.issuerRef from the same CA" }}
   {{- end }}
-  {{- if and ($tls.trustBundle).secret ($tls.trustBundle).configMap }}
-    {{- fail "set only one of tls.trustBundle.secret and tls.trustBundle.configMap" }}
-  {{- end }}
   {{- if and (include "etcdd.trustVolume" $) (not (or $tls.peerSecret (and $tls.serverSecret $tls.clientCertAuth))) }}
     {{- fail "tls.trustBundle has no effect without peer TLS or client certificates" }}
-  {{- end }}
-  {{- if and ($tls.trustBundle).secret (not $tls.trustBundle.key) }}
-    {{- fail "tls.trustBundle.secret needs tls.trustBundle.key; in an issuer's Secret, that is tls.crt, because ca.crt has the root" }}
   {{- end }}
   {{- if and .backup.bucket .backup.claim }}
     {{- fail "set only one of backup.bucket and backup.claim" }}
