@@ -84,6 +84,10 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
              such data will set it aside; stop them if they may have newer writes"
         );
     }
+    eprintln!(
+        "If this member has missed a CA rotation, the old CAs and backup keys are in use again; \
+         repeat that rotation with the same flags."
+    );
     member.stop().await.map_err(|error| error.to_string())?;
     say("This member is the only voter. The others join when their data directories are empty.")
 }

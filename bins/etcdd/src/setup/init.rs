@@ -46,7 +46,7 @@ pub(super) static FLAGS: [Flag; 18] = [
     Flag::new("rev", FlagType::Int, "restore exactly this revision"),
     Flag::new("skip-hash-check", FlagType::Bool, "accept data that does not match the saved hash"),
     Flag::new(
-        "skip-newest-key",
+        restore::SKIP_KEY,
         FlagType::Bool,
         "restore without the key of the newest backup; this can undo a CA rotation",
     ),
@@ -73,7 +73,7 @@ const TOKEN_LIFE: Duration = Duration::from_secs(24 * 3_600);
 
 /// The flags that only a restore uses.
 const RESTORE_FLAGS: [&str; 7] =
-    ["identity-file", "number", "restore", "rev", "skip-hash-check", "skip-newest-key", "time"];
+    ["identity-file", "number", "restore", "rev", "skip-hash-check", restore::SKIP_KEY, "time"];
 
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, target) =
@@ -217,7 +217,7 @@ async fn bootstrap(
     report(site, &flags, source, &token)
 }
 
-fn check_arguments(Site { flags, arguments, .. }: &Site<'_>) -> Result<(), String> {
+fn check_arguments(Site { flags, arguments, given, .. }: &Site<'_>) -> Result<(), String> {
     Err(if !arguments.is_empty() {
         "init takes no arguments before `--`".into()
     } else if !(1..=VOTERS_MAX.into()).contains(&flags.int("voters")) {
@@ -228,6 +228,8 @@ fn check_arguments(Site { flags, arguments, .. }: &Site<'_>) -> Result<(), Strin
         && flags.string("restore").is_empty()
     {
         "--restore must name the backups".into()
+    } else if flags.bool(restore::SKIP_KEY) && !given.contains_key(restore::RECIPIENTS) {
+        "without the newest key, new backups need one; add `-- --backup-encrypt-to=KEY`".into()
     } else {
         return Ok(());
     })
@@ -350,11 +352,11 @@ async fn register(
         if serde_json::from_str::<CaState>(&registry.ca_state).is_ok_and(|it| it.succeeds(&own)) {
             eprintln!("Warning: this machine has missed a CA rotation, so the old CAs return.");
         }
-        machines::adopt_ca_state(registry, &own);
         if let Some(source) = source {
             let restored = restore::update_registry(site, source, config, registry);
             settings::store(registry, config, restored)?;
         }
+        machines::adopt_ca_state(registry, &own);
         registry.flags.extend(shared.clone());
         Ok((registry.flags.clone(), registry.settings.clone()))
     });

@@ -9,6 +9,12 @@ use proto::autopilotpb::Registry;
 use super::launch::quoted;
 use super::site::{MemberFlags, Site, say};
 
+/// The flag that restores without the key of the newest backup.
+pub(super) const SKIP_KEY: &str = "skip-newest-key";
+
+/// The setting with the recipients of the scheduled backups.
+pub(super) const RECIPIENTS: &str = "backup-encrypt-to";
+
 /// The backup that is restored.
 pub(super) struct Source {
     pub(super) config: BackupConfig,
@@ -19,9 +25,10 @@ pub(super) struct Source {
     pub(super) restore: RestoreConfig,
     /// Whether it is a snapshot file. That says nothing about where the backups go.
     pub(super) is_snapshot: bool,
-    /// From the newest backup if possible, so that an earlier point undoes no CA rotation.
+    /// From the newest backup that has the CAs, so that an earlier point undoes no CA rotation.
     pub(super) heritage: Option<Heritage>,
-    is_heritage_current: bool,
+    /// The recipients of that backup, or else of the restored one. The operator has such a key.
+    recipients: String,
 }
 
 /// Finds the backup to restore, and tries the key. Without a restore, there must be no backup.
@@ -82,7 +89,7 @@ pub(super) async fn examine_backups(
             newest.number
         );
     }
-    let (heritage, is_heritage_current) = read_heritage(site, &store, &backup, &newest)?;
+    let (heritage, recipients) = read_heritage(site, &store, &backup, &newest).await?;
     Ok(Some(Source {
         config,
         backup,
@@ -91,7 +98,7 @@ pub(super) async fn examine_backups(
         restore,
         is_snapshot,
         heritage,
-        is_heritage_current,
+        recipients,
     }))
 }
 
@@ -104,38 +111,47 @@ fn requested_restore(Site { flags, .. }: &Site<'_>) -> RestoreConfig {
     restore
 }
 
-/// The CAs and the revocations, and whether they are from the newest backup. Those of an earlier
-/// one may have leaked, and may have been replaced since.
-fn read_heritage(
+/// The CAs and the revocations of the newest backup that has any, and the recipients to continue
+/// with. Those of an earlier backup may have leaked, and may have been replaced since.
+async fn read_heritage(
     site: &Site<'_>,
     store: &Store,
-    backup: &Manifest,
+    restored: &Manifest,
     newest: &Manifest,
-) -> Result<(Option<Heritage>, bool), String> {
-    let earlier = store.authorities(backup)?;
-    let current = match store.authorities(newest) {
-        Err(_) if site.flags.bool("skip-newest-key") => String::new(),
-        result => result.map_err(|error| {
-            format!(
-                "{error}; the newest backup has the current CAs, so add its key to the identity \
-                 file; if that key is lost, pass --skip-newest-key"
-            )
-        })?,
-    };
-    let is_current = !current.is_empty();
-    let Some(text) = [current, earlier].into_iter().find(|text| !text.is_empty()) else {
-        return Ok((None, false));
-    };
-    if !is_current {
+) -> Result<(Option<Heritage>, String), String> {
+    store.authorities(restored)?;
+    let mut candidates = vec![newest.clone()];
+    if !newest.recipients().is_empty() && !store.authorities(newest).is_ok_and(|it| !it.is_empty())
+    {
+        let all = backup::list(store).await?.into_iter().flatten().rev();
+        candidates = all.filter(|it| it.history() == newest.history()).collect();
+    }
+    let mut found = None;
+    for backup in candidates.iter().chain([restored]) {
+        match store.authorities(backup) {
+            Ok(text) if text.is_empty() => continue,
+            Ok(text) => found = Some((text, backup)),
+            Err(_) if backup.number < restored.number || site.flags.bool(SKIP_KEY) => continue,
+            Err(error) => {
+                return Err(format!(
+                    "{error}; that backup may have newer CAs, so add its key to the identity \
+                     file; if the key is lost, pass --{SKIP_KEY}"
+                ));
+            }
+        }
+        break;
+    }
+    if found.as_ref().map_or(restored, |(_, backup)| backup).number != newest.number {
         eprintln!(
-            "Warning: unless this machine has newer CAs, those of backup {} return; if they were \
-             rotated since, rotate them again",
-            backup.number
+            "Warning: the CAs cannot come from the newest backup; if this machine has missed a \
+             rotation, the old CAs and removed machines return, so rotate them again"
         );
     }
-    let heritage =
+    let Some((text, backup)) = found else { return Ok((None, restored.recipients().join(","))) };
+    let mut heritage: Heritage =
         serde_json::from_str(&text).map_err(|_| "the CAs in the backup are malformed")?;
-    Ok((Some(heritage), is_current))
+    heritage.configuration.take_if(|_| backup.number < restored.number);
+    Ok((Some(heritage), backup.recipients().join(",")))
 }
 
 /// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
@@ -195,8 +211,7 @@ pub(super) fn update_registry(
     if !source.is_snapshot {
         newest.history().clone_into(&mut registry.restored_from);
     }
-    let current = heritage.as_ref().filter(|_| source.is_heritage_current);
-    match current.and_then(|it| it.configuration.clone()) {
+    match heritage.as_ref().and_then(|it| it.configuration.clone()) {
         Some(current) => (registry.flags, settings) = current,
         None if backup.number != newest.number => settings.extend(site.directory.cache().settings),
         None => {}
@@ -205,13 +220,19 @@ pub(super) fn update_registry(
     if backup.number != newest.number {
         registry.tokens.clear();
     }
-    // The key of an earlier backup may have been retired since.
-    if let Some(backup) = [newest, backup].iter().find(|it| !it.recipients().is_empty()) {
-        let recipients = backup.recipients().join(",");
-        settings.entry("backup-encrypt-to".into()).and_modify(|it| it.clone_from(&recipients));
-        registry.flags.insert("backup-encrypt-to".into(), recipients);
+    if let Some(list) = choose_recipients(site, source, registry) {
+        eprintln!("New backups are encrypted to {list}.");
+        // A shared setting also overrides the former key in the flags of the former machines.
+        if settings.contains_key(RECIPIENTS)
+            || config
+                .live_settings()
+                .get(RECIPIENTS)
+                .is_some_and(|it| !it.is_empty() && *it != list)
+        {
+            settings.insert(RECIPIENTS.to_owned(), list.clone());
+        }
+        registry.flags.insert(RECIPIENTS.to_owned(), list);
     }
-    replace_leaked_recipients(site, config, registry, &mut settings);
     for (name, value) in config.live_settings() {
         let is_given = |it: &String| {
             *it == name || [it, &name].iter().all(|it| it.starts_with("auto-compaction-"))
@@ -228,28 +249,24 @@ pub(super) fn update_registry(
     settings
 }
 
-/// The backups and the machine's own flags may be from before `ca start` has replaced a leaked key.
-fn replace_leaked_recipients(
-    site: &Site<'_>,
-    config: &Config,
-    registry: &Registry,
-    settings: &mut MemberFlags,
-) {
-    const NAME: &str = "backup-encrypt-to";
-    let leaked = site.directory.ca_state().map(|it| it.leaked_recipients).unwrap_or_default();
-    let is_leaked = |list: &&String| list.split(',').any(|it| leaked.contains(it));
-    let (own, cached) = (config.live_settings(), site.directory.cache().settings);
-    let flags = [&own, &registry.flags].map(|it| it.get(NAME));
-    if !settings.get(NAME).map_or(flags.iter().flatten().any(is_leaked), |it| is_leaked(&it)) {
-        return;
+/// The first recipients that are not known to have leaked: those of this command, of the backups,
+/// of this machine's last settings, or of the restored ones.
+fn choose_recipients(site: &Site<'_>, source: &Source, restored: &Registry) -> Option<String> {
+    let states = [site.directory.ca_state().ok(), serde_json::from_str(&restored.ca_state).ok()];
+    let leaked = Vec::from_iter(states.into_iter().flatten().flat_map(|it| it.leaked_recipients));
+    let is_safe = |list: &&String| !list.split(',').any(|key| leaked.iter().any(|it| it == key));
+    let first = site.given.get(RECIPIENTS).unwrap_or(&source.recipients);
+    if first.is_empty() {
+        return None;
     }
-    let mut known = [cached.get(NAME)].into_iter().chain(flags).flatten();
-    match known.find(|it| !it.is_empty() && !is_leaked(it)) {
-        Some(list) => _ = settings.insert(NAME.to_owned(), list.clone()),
-        None => eprintln!(
-            "Warning: a backup key has leaked; replace it with `etcdctl config set {NAME}`"
-        ),
+    let sources = [site.directory.cache().settings, restored.settings.clone()];
+    let others = sources.iter().filter_map(|it| it.get(RECIPIENTS));
+    let others = others.filter(|_| !site.given.contains_key(RECIPIENTS));
+    let safe = [first].into_iter().chain(others).filter(|it| !it.is_empty()).find(is_safe);
+    if safe.is_none() {
+        eprintln!("Warning: {first} has leaked; replace it with `etcdctl config set {RECIPIENTS}`");
     }
+    Some(safe.unwrap_or(first).clone())
 }
 
 pub(super) fn report_consequences(source: &Source) -> Result<(), String> {

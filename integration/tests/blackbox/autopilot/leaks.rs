@@ -248,6 +248,10 @@ fn a_restore_of_an_earlier_point_needs_the_newest_key() {
     etcdctl.run(&["ca", "start", "--new-backup-key", &new.recipient()]);
     ["reissue", "finish"].iter().for_each(|step| _ = etcdctl.run(&["ca", step]));
     put_and_wait_for_backup(&etcdctl, "after", target);
+    // A forgotten timer saves the newest backup, which lacks the CAs.
+    etcdctl.run(&["config", "set", "backup-interval=1h"]);
+    etcdctl.run(&["put", "last", "1"]);
+    remarks(&etcdctl, &format!("backup save {target} --encrypt-to={}", old.recipient()));
     fs::remove_dir_all(a.stop().file("data")).unwrap();
 
     fs::write(&identity, old.private()).unwrap();
@@ -256,12 +260,16 @@ fn a_restore_of_an_earlier_point_needs_the_newest_key() {
     let mut fresh = Machine::new("fresh");
     let flags = [&restore[..], &["--", "--backup-target", second]].concat();
     fresh.check_refused(&[&["init"], &flags[..]].concat(), "add its key to the identity file");
-    a.init(&[&restore[..], &["--skip-newest-key", "--", "--backup-target", third]].concat());
+    let skip = [&restore[..], &["--skip-newest-key", "--", "--backup-target", third]].concat();
+    fresh.check_refused(&[&["init"], &skip[..]].concat(), "new backups need one");
+    let other = BackupKey::generate();
+    a.init(&[&skip[..], &["--backup-encrypt-to", &other.recipient()]].concat());
     a.wait_for("rotate them again");
-    until("a backup", || new.reveals_key_of(&a, folders[2].path()));
+    until("a backup", || other.reveals_key_of(&a, folders[2].path()));
     a.stop();
 
     fs::write(&identity, [old.private(), new.private()].join("\n")).unwrap();
     fresh.init(&flags);
     assert_eq!(fs::read(fresh.file("ca.crt")).unwrap(), fs::read(a.file("ca.crt")).unwrap());
+    until("a backup", || new.reveals_key_of(&fresh, folders[1].path()));
 }
