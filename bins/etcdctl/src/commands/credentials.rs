@@ -297,7 +297,12 @@ async fn grant(call: &Call, client: &Client, user: &str) -> Result<Vec<String>, 
     }
     let mut roles = call.flags.strings("role").to_vec();
     roles.extend(call.flags.bool("kubeadm").then(|| "root".to_owned()));
-    for prefix in call.flags.strings("prefix") {
+    let prefixes = call.flags.strings("prefix");
+    if prefixes.len() > 1 {
+        // A comma separates prefixes, which can grant more than was meant.
+        eprintln!("Granting each of these prefixes: {prefixes:?}");
+    }
+    for prefix in prefixes {
         roles.push(prefix_role(client, user, prefix).await?);
     }
     for role in roles {

@@ -51,7 +51,9 @@ pub async fn keep(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
         let looked = async {
             // A failure in one of these steps must not hold up the others.
             let stored = led.map_or(Ok(()), |pilot| store_facts(pilot, &directory));
-            let mut revoked = pilot.map(machines::revoked_serials).unwrap_or_default();
+            let registry = pilot.map(|pilot| pilot.cluster().0).unwrap_or_default();
+            let listed = registry.certificates.iter().filter(|it| it.is_revoked);
+            let mut revoked = Vec::from_iter(listed.map(|it| it.serial.clone()));
             if is_in_doubt {
                 // The peers refuse a revoked certificate, and may need this vote for a quorum.
                 let peers = directory.peers().unwrap_or_default();

@@ -81,8 +81,9 @@ impl Leaks {
                          a new key, and an etcdctl after 0.1.4, or they save without the CAs."
                     }
                     false => {
-                        "Warning: until `etcdctl upgrade finish`, a manual backup can still \
-                          give the new CAs to a leaked key. Change your backup timers now."
+                        "Warning: a manual backup can still give the new CAs to the leaked key, so \
+                         change your backup timers now. The cluster remembers only a key that you \
+                         name after `etcdctl upgrade finish`."
                     }
                 }
                 .to_owned(),

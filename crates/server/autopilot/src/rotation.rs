@@ -133,7 +133,10 @@ async fn start(
     };
     let next = prepare().map_err(Status::invalid_argument)?;
     let mut started = state.trusting(next.state.current.clone());
-    started.leaked_recipients.extend(leaks.recipients.clone());
+    // Release 0.1.4 drops this list when it stores a step, so the members would disagree.
+    if pilot.can_exclude_leaks() {
+        started.leaked_recipients.extend(leaks.recipients.clone());
+    }
     check_room_to_rotate(&pilot.cluster().0, &started)?;
     let notes = leaks.shut_out(pilot).await?;
     directory.add_keys(&next).map_err(Status::internal)?;

@@ -46,7 +46,7 @@ fn a_machine_replaces_its_own_revoked_files() {
     let token = a.init(&["--voters=1"]);
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     for (owner, other) in [(&a, &b), (&b, &a)] {
-        for name in ["root.pem", "peer.pem"] {
+        for name in ["root.pem", "peer.pem", "server.pem"] {
             let (own, copy) =
                 (Identity::of_file(Some(owner.file(name))), owner.folder.path().join(name));
             fs::copy(owner.file(name), &copy).unwrap();
