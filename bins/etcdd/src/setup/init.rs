@@ -14,7 +14,7 @@ use cmdline::flags::{Flag, FlagType};
 use member::{Config, Member};
 use pki::{Authorities, Authority, CaState, ClusterCache, Credential, Keyring, MachineDir};
 use proto::autopilotpb::TokenCreateRequest;
-use services::{Autopilot, Caller};
+use services::{Autopilot, Caller, Status};
 
 use super::launch::{self, quoted};
 use super::restore::{self, Source};
@@ -129,6 +129,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
         checked => checked?,
     }
     if let Some(source) = &source {
+        source.check_recipients(&keyring.state)?;
         restore::check_takeover(site, source, &credential)?;
         // A member that waits keeps running if another machine restores, and then joins that one.
         if !launch::has_unit(site) || !site.configuration().exists() {
@@ -214,6 +215,9 @@ async fn bootstrap(
         .map_err(|error| error.to_string())?;
     site.loader.write(&flags)?;
     launch::verify_if_new(site)?;
+    if let Some(source) = source {
+        restore::report_consequences(source, config)?;
+    }
     report(site, &flags, source, &token)
 }
 
@@ -228,7 +232,7 @@ fn check_arguments(Site { flags, arguments, given, .. }: &Site<'_>) -> Result<()
         && flags.string("restore").is_empty()
     {
         "--restore must name the backups".into()
-    } else if flags.bool(restore::SKIP_KEY) && !given.contains_key(restore::RECIPIENTS) {
+    } else if flags.bool(restore::SKIP_KEY) && !given.contains_key(settings::RECIPIENTS) {
         "without the newest key, new backups need one; add `-- --backup-encrypt-to=KEY`".into()
     } else {
         return Ok(());
@@ -349,10 +353,13 @@ async fn register(
         }
         registry.names.clear();
         machines::register(registry, credential);
-        if serde_json::from_str::<CaState>(&registry.ca_state).is_ok_and(|it| it.succeeds(&own)) {
+        let stored = serde_json::from_str::<CaState>(&registry.ca_state).unwrap_or_default();
+        if stored.succeeds(&own) {
             eprintln!("Warning: this machine has missed a CA rotation, so the old CAs return.");
         }
         if let Some(source) = source {
+            // Only the restored data may know of a leak. The operator then repeats the command.
+            source.check_recipients(&stored).map_err(Status::failed_precondition)?;
             let restored = restore::update_registry(site, source, config, registry);
             settings::store(registry, config, restored)?;
         }
@@ -387,9 +394,6 @@ fn report(
         }
         None => "Founded a cluster".to_owned(),
     };
-    if let Some(source) = source {
-        restore::report_consequences(source)?;
-    }
     for (name, _) in site.given.iter().filter(|(name, value)| !config::is_inherited(name, value)) {
         eprintln!("Note: --{name} applies only to this machine.");
     }

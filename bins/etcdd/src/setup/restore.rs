@@ -1,9 +1,10 @@
 //! What `etcdd init --restore` takes from the backups, and checks in them.
 
+use autopilot::settings::RECIPIENTS;
 use autopilot::{Heritage, backups};
 use backup::{Manifest, RestorePoint, Store};
 use member::{BackupConfig, Config, RestoreConfig};
-use pki::Credential;
+use pki::{CaState, Credential};
 use proto::autopilotpb::Registry;
 
 use super::launch::quoted;
@@ -11,9 +12,6 @@ use super::site::{MemberFlags, Site, say};
 
 /// The flag that restores without the key of the newest backup.
 pub(super) const SKIP_KEY: &str = "skip-newest-key";
-
-/// The setting with the recipients of the scheduled backups.
-pub(super) const RECIPIENTS: &str = "backup-encrypt-to";
 
 /// The backup that is restored.
 pub(super) struct Source {
@@ -27,8 +25,22 @@ pub(super) struct Source {
     pub(super) is_snapshot: bool,
     /// From the newest backup that has the CAs, so that an earlier point undoes no CA rotation.
     pub(super) heritage: Option<Heritage>,
-    /// The recipients of that backup, or else of the restored one. The operator has such a key.
+    /// The recipients of new backups: the given ones, or those of the newest backup that this
+    /// restore has decrypted. So the operator has one of their keys.
     recipients: String,
+}
+
+impl Source {
+    /// Fails if this state knows that a recipient of the new backups has leaked.
+    pub(super) fn check_recipients(&self, state: &CaState) -> Result<(), String> {
+        let has_leaked = |key: &&str| state.leaked_recipients.contains(&key.trim().to_lowercase());
+        self.recipients.split(',').find(has_leaked).map_or(Ok(()), |key| {
+            Err(format!(
+                "the backup key {key} has leaked; name another one for new backups with `-- \
+                 --{RECIPIENTS}=RECIPIENT`"
+            ))
+        })
+    }
 }
 
 /// Finds the backup to restore, and tries the key. Without a restore, there must be no backup.
@@ -90,6 +102,7 @@ pub(super) async fn examine_backups(
         );
     }
     let (heritage, recipients) = read_heritage(site, &store, &backup, &newest).await?;
+    let recipients = site.given.get(RECIPIENTS).cloned().unwrap_or(recipients);
     Ok(Some(Source {
         config,
         backup,
@@ -150,8 +163,10 @@ async fn read_heritage(
     let Some((text, backup)) = found else { return Ok((None, restored.recipients().join(","))) };
     let mut heritage: Heritage =
         serde_json::from_str(&text).map_err(|_| "the CAs in the backup are malformed")?;
-    heritage.configuration.take_if(|_| backup.number < restored.number);
-    Ok((Some(heritage), backup.recipients().join(",")))
+    let is_older = backup.number < restored.number;
+    heritage.configuration.take_if(|_| is_older);
+    let newer = if is_older && !restored.recipients().is_empty() { restored } else { backup };
+    Ok((Some(heritage), newer.recipients().join(",")))
 }
 
 /// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
@@ -220,8 +235,7 @@ pub(super) fn update_registry(
     if backup.number != newest.number {
         registry.tokens.clear();
     }
-    if let Some(list) = choose_recipients(site, source, registry) {
-        eprintln!("New backups are encrypted to {list}.");
+    if let Some(list) = Some(source.recipients.clone()).filter(|it| !it.is_empty()) {
         // A shared setting also overrides the former key in the flags of the former machines.
         if settings.contains_key(RECIPIENTS)
             || config
@@ -249,27 +263,10 @@ pub(super) fn update_registry(
     settings
 }
 
-/// The first recipients that are not known to have leaked: those of this command, of the backups,
-/// of this machine's last settings, or of the restored ones.
-fn choose_recipients(site: &Site<'_>, source: &Source, restored: &Registry) -> Option<String> {
-    let states = [site.directory.ca_state().ok(), serde_json::from_str(&restored.ca_state).ok()];
-    let leaked = Vec::from_iter(states.into_iter().flatten().flat_map(|it| it.leaked_recipients));
-    let is_safe = |list: &&String| !list.split(',').any(|key| leaked.iter().any(|it| it == key));
-    let first = site.given.get(RECIPIENTS).unwrap_or(&source.recipients);
-    if first.is_empty() {
-        return None;
+pub(super) fn report_consequences(source: &Source, config: &Config) -> Result<(), String> {
+    if config.cluster.autopilot.backups.is_some() && !source.recipients.is_empty() {
+        eprintln!("New backups are encrypted to {}.", source.recipients);
     }
-    let sources = [site.directory.cache().settings, restored.settings.clone()];
-    let others = sources.iter().filter_map(|it| it.get(RECIPIENTS));
-    let others = others.filter(|_| !site.given.contains_key(RECIPIENTS));
-    let safe = [first].into_iter().chain(others).filter(|it| !it.is_empty()).find(is_safe);
-    if safe.is_none() {
-        eprintln!("Warning: {first} has leaked; replace it with `etcdctl config set {RECIPIENTS}`");
-    }
-    Some(safe.unwrap_or(first).clone())
-}
-
-pub(super) fn report_consequences(source: &Source) -> Result<(), String> {
     say("Former machines may have newer data. Before one joins, stop its member, and move its \
          data directory away.")?;
     if source.backup.number != source.newest.number || source.restore.time.is_some() {

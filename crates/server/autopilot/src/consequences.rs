@@ -11,10 +11,9 @@ use proto::message;
 
 use crate::member_reports::label;
 use crate::pilot::Pilot;
-use crate::settings::Proposal;
+use crate::settings::{Proposal, RECIPIENTS};
 
 const KEEP_FOR: &str = "backup-keep-for";
-const RECIPIENTS: &str = "backup-encrypt-to";
 const TARGET: &str = "backup-target";
 
 /// The live settings of one member.

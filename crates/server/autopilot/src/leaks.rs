@@ -6,11 +6,10 @@ use proto::autopilotpb::{CaRotateRequest, ConfigSetRequest, Machine};
 use proto::message;
 use tonic::Status;
 
+use crate::machines;
 use crate::member_reports::{self, MemberReports};
 use crate::pilot::Pilot;
-use crate::{machines, settings};
-
-const RECIPIENTS: &str = "backup-encrypt-to";
+use crate::settings::{self, RECIPIENTS};
 
 /// The checked leaks of a request.
 pub(crate) struct Leaks {

@@ -17,6 +17,7 @@ use crate::exchange::{Contact, json, request};
 use crate::expiry::unix_seconds;
 use crate::listener_rules;
 use crate::pilot::{Pilot, from_now, profile};
+use crate::settings::RECIPIENTS;
 
 pub(crate) const PATH: &str = "/autopilot/report";
 
@@ -249,15 +250,14 @@ async fn check_settings(
         let credential = directory.credential()?;
         keyring.check(&credential, &profile(&next, &credential)?)?;
     }
-    if before["backup-encrypt-to"] != after["backup-encrypt-to"]
+    if before[RECIPIENTS] != after[RECIPIENTS]
         && let Ok(state) = pilot.ca_state()
         && let Some(leaked) =
-            after["backup-encrypt-to"].split(',').find(|it| state.leaked_recipients.contains(*it))
+            after[RECIPIENTS].split(',').find(|it| state.leaked_recipients.contains(*it))
     {
         return Err(format!("the private key of {leaked} has leaked; use a new one"));
     }
-    let has_changed =
-        ["backup-encrypt-to", "backup-target"].iter().any(|it| before[*it] != after[*it]);
+    let has_changed = [RECIPIENTS, "backup-target"].iter().any(|it| before[*it] != after[*it]);
     match next.cluster.autopilot.backups.filter(|_| has_changed) {
         None => Ok(()),
         #[cfg(feature = "backups")]

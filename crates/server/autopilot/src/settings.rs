@@ -18,6 +18,9 @@ use crate::exchange::json;
 use crate::member_reports::{self, MemberReports, label};
 use crate::pilot::Pilot;
 
+/// The setting with the recipients of the scheduled backups.
+pub const RECIPIENTS: &str = "backup-encrypt-to";
+
 /// A retention has no meaning without its mode, so both are stored together.
 const COMPACTION: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retention"];
 
@@ -55,7 +58,7 @@ pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Res
 pub fn show(pilot: &Pilot, page: &mut Page) {
     for (name, mut value) in pilot.effective_config().iter().flat_map(Config::live_settings) {
         // Metrics need no login, and a digest is enough to compare members.
-        if !value.is_empty() && ["backup-encrypt-to", "backup-target"].contains(&&*name) {
+        if !value.is_empty() && [RECIPIENTS, "backup-target"].contains(&&*name) {
             value = format!("sha256:{:.8}", pki::hash(value));
         }
         page.add("etcdd_setting", &[("name", &*name), ("value", &*value)], true);

@@ -232,8 +232,39 @@ fn a_restore_does_not_return_to_a_leaked_key() {
     fs::remove_dir_all(a.stop().file("data")).unwrap();
     fs::write(&identity, old.private()).unwrap();
     let identity = identity.to_str().unwrap();
-    a.init(&["--restore", target, "--identity-file", identity, "--", "--backup-target", other]);
+    let restore =
+        ["--restore", target, "--identity-file", identity, "--", "--backup-target", other];
+    check_leak_is_refused(&a, &restore);
+    check_leak_is_refused(&a, &[&restore[..], &["--backup-encrypt-to", &old.recipient()]].concat());
+    a.init(&[&restore[..], &["--backup-encrypt-to", &new.recipient()]].concat());
     until("a backup", || new.reveals_key_of(&a, folders[1].path()));
+}
+
+#[test]
+fn a_restore_on_a_new_machine_learns_of_a_leak_from_the_data() {
+    let ([old, new], mut a) = ([(); 2].map(|()| BackupKey::generate()), Machine::new("a"));
+    let folders = [(); 2].map(|()| TempDir::new().unwrap());
+    let [target, other] = folders.each_ref().map(|it| it.path().to_str().unwrap());
+    a.init(&[]);
+    let (etcdctl, identity) = (a.etcdctl(), a.folder.path().join("identity"));
+    etcdctl.run(&["ca", "start", "--leaked-backup-key", &old.recipient()]);
+    remarks(&etcdctl, &format!("backup save {target} --encrypt-to={}", old.recipient()));
+    a.stop();
+    fs::write(&identity, old.private()).unwrap();
+    let (identity, mut fresh) = (identity.to_str().unwrap(), Machine::new("fresh"));
+    let restore =
+        ["--restore", target, "--identity-file", identity, "--", "--backup-target", other];
+    check_leak_is_refused(&fresh, &restore);
+    fresh.init(&[&restore[..], &["--backup-encrypt-to", &new.recipient()]].concat());
+    until("a backup", || new.reveals_key_of(&fresh, folders[1].path()));
+    assert!(!old.reveals_key_of(&fresh, folders[1].path()));
+}
+
+#[track_caller]
+fn check_leak_is_refused(machine: &Machine, flags: &[&str]) {
+    let ran = harness::output(&mut machine.command(&[&["init"], flags].concat()), "", PATIENCE);
+    let error = String::from_utf8_lossy(&ran.stderr);
+    assert!(!ran.status.success() && error.contains("has leaked; name another one"), "{error}");
 }
 
 #[test]
