@@ -173,6 +173,10 @@ fn an_upgrade_without_the_statefulset_keeps_the_quorum() {
     site.run("kubectl delete pod etcd-0");
     wait_for("silent", || site.attempt(&etcdctl("autopilot status")));
     site.attempt(&upgrade("flags.no-such-flag=1,hook.timeoutSeconds=20")).expect_err("a refusal");
+    // Without a quorum, the pods must not pass for those of an installation.
+    site.run("kubectl delete pod etcd-1");
+    site.run("kubectl wait pod/etcd-2 --for=condition=Ready=false --timeout=3m");
+    site.attempt(&upgrade("flags.no-such-flag=1,hook.timeoutSeconds=20")).expect_err("a refusal");
     site.attempt("kubectl get statefulset etcd").expect_err("nothing has changed");
     site.run(&format!("helm upgrade etcd {CHART} --values=/run/values.yaml --no-hooks"));
     site.check(3);

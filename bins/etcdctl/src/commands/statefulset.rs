@@ -100,6 +100,7 @@ fn pause(call: &Call) -> Result<(), Failure> {
     // Helm checks this earlier, but `helm template` cannot. The chart of release 0.1.4 neither
     // sets the variable nor lets the jobs be read.
     let wanted = env::var("ETCDD_FOUNDERS").ok();
+    let can_read_jobs = wanted.is_some();
     if let Some(founders) = set["metadata"]["annotations"]["etcdd/founders"].as_str()
         && wanted.as_ref().is_some_and(|it| it != founders)
     {
@@ -116,9 +117,7 @@ fn pause(call: &Call) -> Result<(), Failure> {
         autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
     // `kubectl apply` starts both hooks after the change, so the second one may have ended already.
-    if set["metadata"]["annotations"][PAUSED].is_null()
-        && wanted.is_some()
-        && is_applied(call, &api)?
+    if set["metadata"]["annotations"][PAUSED].is_null() && can_read_jobs && is_applied(call, &api)?
     {
         return write_out(b"Both hooks run after the change, so updates are not paused.\n");
     }
@@ -141,10 +140,18 @@ fn pause(call: &Call) -> Result<(), Failure> {
 /// Without a StatefulSet, nothing can be paused. Argo CD runs the first hook before an
 /// installation, and operators delete a StatefulSet without its pods to change the volume template.
 fn adopt(call: &Call, api: &KubernetesApi<'_>) -> Result<(), Failure> {
-    let wanted = json!({ "spec": { "replicas": call.flags.strings("members").len() } });
-    let pods = pods(call, api, &wanted)?;
-    let Some(ready) = pods.iter().find(|pod| pod.is_ready) else { return Ok(()) };
-    if let Some(why) = find_obstacle(call, &[ready], "") {
+    let names = call.flags.strings("members").iter();
+    let pods = names.map(|name| pod_state(api, name, &Value::Null));
+    let pods = pods.collect::<Result<Vec<_>, _>>()?;
+    if pods.iter().all(|pod| pod.uid.is_null()) {
+        return Ok(());
+    }
+    let ready = Vec::from_iter(pods.iter().filter(|pod| pod.is_ready));
+    let obstacle = match ready.is_empty() {
+        true => Some("no pod is ready".to_owned()),
+        false => find_obstacle(call, &ready, ""),
+    };
+    if let Some(why) = obstacle {
         let how = "without the StatefulSet, an update could cost the quorum; first recreate it by \
                    an upgrade with --no-hooks that leaves the pods as they are";
         return Err(Failure::new(Exit::Error, format!("{why}; {how}")));
@@ -167,7 +174,8 @@ fn find_obstacle(call: &Call, others: &[&PodState], exempt: &str) -> Option<Stri
             }
             Err(failure) => {
                 let (name, why) = (&pod.name, failure.message.unwrap_or_default());
-                refusals.push(format!("{name} does not serve this hook; check its TLS: {why}"));
+                let advice = "if this lasts, check its TLS settings";
+                refusals.push(format!("{name} does not serve this hook: {why}; {advice}"));
                 // The update may be what fixes an outdated one.
                 if !pod.is_outdated {
                     return refusals.pop();
@@ -293,29 +301,27 @@ fn replaceable(pods: &[PodState], voters: i64) -> Vec<&PodState> {
 
 /// The wanted pods that the StatefulSet has at present.
 fn pods(call: &Call, api: &KubernetesApi<'_>, set: &Value) -> Result<Vec<PodState>, Failure> {
-    let state = |(name, _): (&String, u64)| {
-        let (name, found) = (name.clone(), api.pod(Method::GET, name, None)?);
-        let Some(pod) = found.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) else {
-            return Ok(PodState { name, ..PodState::default() });
-        };
-        let list = |field: &str| pod["status"][field].as_array().into_iter().flatten();
-        Ok(PodState {
-            name,
-            address: pod["status"]["podIP"].as_str().unwrap_or_default().to_owned(),
-            is_ready: list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True"),
-            is_running: list("containerStatuses")
-                .any(|it| it["name"] == "etcdd" && it["state"]["running"].is_object()),
-            is_outdated: pod["metadata"]["labels"]["controller-revision-hash"]
-                != set["status"]["updateRevision"],
-            uid: pod["metadata"]["uid"].clone(),
-        })
+    let names = call.flags.strings("members").iter();
+    let present = names.zip(0..set["spec"]["replicas"].as_u64().unwrap_or(0));
+    present.map(|(name, _)| pod_state(api, name, &set["status"]["updateRevision"])).collect()
+}
+
+/// `revision` is the hash of the newest template.
+fn pod_state(api: &KubernetesApi<'_>, name: &str, revision: &Value) -> Result<PodState, Failure> {
+    let (name, found) = (name.to_owned(), api.pod(Method::GET, name, None)?);
+    let Some(pod) = found.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) else {
+        return Ok(PodState { name, ..PodState::default() });
     };
-    call.flags
-        .strings("members")
-        .iter()
-        .zip(0..set["spec"]["replicas"].as_u64().unwrap_or(0))
-        .map(state)
-        .collect()
+    let list = |field: &str| pod["status"][field].as_array().into_iter().flatten();
+    Ok(PodState {
+        name,
+        address: pod["status"]["podIP"].as_str().unwrap_or_default().to_owned(),
+        is_ready: list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True"),
+        is_running: list("containerStatuses")
+            .any(|it| it["name"] == "etcdd" && it["state"]["running"].is_object()),
+        is_outdated: pod["metadata"]["labels"]["controller-revision-hash"] != *revision,
+        uid: pod["metadata"]["uid"].clone(),
+    })
 }
 
 /// The lowest ordinal that Kubernetes updates by itself, or `None` for `OnDelete`.
