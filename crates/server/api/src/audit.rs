@@ -25,7 +25,7 @@ use self::line::JsonLine;
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// The bytes per second for the records of one user's refused calls. Any client can cause those. At
-/// this rate, a gigabyte of rotated files lasts for more than a day.
+/// this rate, one user needs three days to fill a gigabyte of rotated files.
 const REFUSAL_BYTES_PER_SECOND: f64 = 4096.0;
 
 /// How much of that rate a user can save up: a mebibyte, or about 5,000 records.

@@ -225,7 +225,8 @@ impl<'a> AuditRecord<'a> {
         self.user.as_deref().filter(|_| self.subject.claimed_user.is_none()).unwrap_or_default()
     }
 
-    fn line(&self) -> Vec<u8> {
+    /// The record, and whether it is that of a refused call.
+    fn line(&self) -> (Vec<u8>, bool) {
         let mut line = JsonLine::start(self.path.rsplit('.').next().unwrap_or(self.path));
         let user = self.user.as_deref().unwrap_or_default();
         line.text_within("user", user.as_bytes(), KEY_BYTES_MIN);
@@ -270,7 +271,7 @@ impl<'a> AuditRecord<'a> {
         if let Some(revision) = self.revision {
             line.number("revision", revision);
         }
-        line.end()
+        (line.end(), is_refused)
     }
 }
 
@@ -288,9 +289,9 @@ impl Drop for AuditRecord<'_> {
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }
-            match self.is_refused() {
-                true => self.log.push_refusal(self.verified_user(), &self.line(), Instant::now()),
-                false => self.log.push(&self.line()),
+            match self.line() {
+                (line, true) => self.log.push_refusal(self.verified_user(), &line, Instant::now()),
+                (line, false) => self.log.push(&line),
             }
         }
     }

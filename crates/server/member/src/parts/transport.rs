@@ -159,7 +159,10 @@ pub(super) fn compiled_in() -> Choices<dyn TransportPart> {
 mod grpc {
     use transport_grpc::Grpc;
 
-    use super::{Arc, Carrier, Revocations, Scheme, Sink, TransportPart, TransportSite, io};
+    use super::{
+        Arc, Carrier, Revocations, Router, Scheme, Sink, Transport, TransportPart, TransportSite,
+        io,
+    };
 
     pub(super) struct GrpcPart;
 
@@ -168,36 +171,29 @@ mod grpc {
             self.start_with_revocations(site, sink, None)
         }
 
-        #[cfg(feature = "transport-etcd")]
         fn start_with_revocations(
             &self,
             site: TransportSite,
             sink: Arc<dyn Sink>,
             revocations: Option<&Revocations>,
         ) -> io::Result<Carrier> {
-            let TransportSite { options, tls, runtime, .. } = site;
-            let mut served = axum::Router::new();
-            let mixed =
-                transport_etcd::Mixed::new(options.clone(), &tls, runtime.clone(), sink, |sink| {
-                    let grpc = Grpc::with_revocations(options, &tls, runtime, sink, revocations);
-                    served = grpc.router();
-                    Arc::new(grpc)
-                });
-            let served = served.merge(mixed.router());
-            Ok(Carrier { transport: Arc::new(mixed), served, visitors: None })
-        }
-
-        #[cfg(not(feature = "transport-etcd"))]
-        fn start_with_revocations(
-            &self,
-            site: TransportSite,
-            sink: Arc<dyn Sink>,
-            revocations: Option<&Revocations>,
-        ) -> io::Result<Carrier> {
-            let grpc =
-                Grpc::with_revocations(site.options, &site.tls, site.runtime, sink, revocations);
-            let served = grpc.router();
-            Ok(Carrier { transport: Arc::new(grpc), served, visitors: None })
+            let (TransportSite { options, tls, runtime, .. }, mut served) = (site, Router::new());
+            let start_grpc = |sink| -> Arc<dyn Transport> {
+                let (options, runtime) = (options.clone(), runtime.clone());
+                let grpc = Grpc::with_revocations(options, &tls, runtime, sink, revocations);
+                served = grpc.router();
+                Arc::new(grpc)
+            };
+            #[cfg(feature = "transport-etcd")]
+            let transport = {
+                let (options, runtime) = (options.clone(), runtime.clone());
+                let mixed = transport_etcd::Mixed::new(options, &tls, runtime, sink, start_grpc);
+                served = served.merge(mixed.router());
+                Arc::new(mixed)
+            };
+            #[cfg(not(feature = "transport-etcd"))]
+            let transport = { start_grpc }(sink);
+            Ok(Carrier { transport, served, visitors: None })
         }
 
         fn schemes(&self) -> &'static [Scheme] {
