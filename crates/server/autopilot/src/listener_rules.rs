@@ -1,7 +1,7 @@
 //! Tells the TLS listeners which certificates and CAs are revoked.
 //!
-//! The rules for peers also apply to the connections that this member opens, because one direction
-//! is enough for a peer to get data and to vote.
+//! After `upgrade finish`, the rules for peers also apply to the connections that this member
+//! opens, because one direction is enough for a peer to get data and to vote.
 
 use std::time::{Duration, UNIX_EPOCH};
 

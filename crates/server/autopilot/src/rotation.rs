@@ -309,7 +309,7 @@ fn described(
     for (member, report) in reports.iter().filter(|_| state.version > 0) {
         let obstacle = |report: &MemberReport| {
             let is_skewed = state.phase == RotationPhase::Trusting && report.has_other_time();
-            let skew = "has another time than this endpoint; fix the clocks";
+            let skew = "has a clock that differs from this endpoint's; synchronize them";
             delay(state, member, report).or(is_skewed.then_some(skew))
         };
         match report.as_ref().map(|it| (obstacle(it), it.uses_newest_cas)) {

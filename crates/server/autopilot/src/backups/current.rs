@@ -94,7 +94,7 @@ pub(crate) async fn check_new_target(pilot: &Pilot, config: BackupConfig) -> Res
         let why = match overview.newest() {
             Some(backup) if is_refused(backup) => "has the backups of another cluster or timeline",
             Some(backup) if !backup.recipients().is_empty() && config.recipients.is_empty() => {
-                "has encrypted backups, so it needs backup-encrypt-to, or use another target"
+                "has encrypted backups; set backup-encrypt-to too, or choose another target"
             }
             _ => return Ok(open(&config)?.check_writable(&pki::new_secret()).await?),
         };
