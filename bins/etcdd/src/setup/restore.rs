@@ -1,6 +1,6 @@
 //! What `etcdd init --restore` takes from the backups, and checks in them.
 
-use autopilot::settings::RECIPIENTS;
+use autopilot::backups::RECIPIENTS;
 use autopilot::{Heritage, backups};
 use backup::{Manifest, RestorePoint, Store};
 use member::{BackupConfig, Config, RestoreConfig};

@@ -9,9 +9,10 @@ use pki::Variables;
 use proto::autopilotpb::ConfigConsequence;
 use proto::message;
 
+use crate::backups::RECIPIENTS;
 use crate::member_reports::label;
 use crate::pilot::Pilot;
-use crate::settings::{Proposal, RECIPIENTS};
+use crate::settings::Proposal;
 
 const KEEP_FOR: &str = "backup-keep-for";
 const TARGET: &str = "backup-target";

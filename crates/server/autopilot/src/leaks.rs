@@ -6,10 +6,10 @@ use proto::autopilotpb::{CaRotateRequest, ConfigSetRequest, Machine};
 use proto::message;
 use tonic::Status;
 
-use crate::machines;
+use crate::backups::RECIPIENTS;
 use crate::member_reports::{self, MemberReports};
 use crate::pilot::Pilot;
-use crate::settings::{self, RECIPIENTS};
+use crate::{machines, settings};
 
 /// The checked leaks of a request.
 pub(crate) struct Leaks {

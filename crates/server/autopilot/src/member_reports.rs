@@ -13,11 +13,11 @@ use tls::{Connector, ParsedCertificate};
 use tonic::{Code, Status};
 use urls::Url;
 
+use crate::backups::RECIPIENTS;
 use crate::exchange::{Contact, json, request};
 use crate::expiry::unix_seconds;
 use crate::listener_rules;
 use crate::pilot::{Pilot, from_now, profile};
-use crate::settings::RECIPIENTS;
 
 pub(crate) const PATH: &str = "/autopilot/report";
 

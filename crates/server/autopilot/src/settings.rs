@@ -14,12 +14,10 @@ use proto::message;
 use tonic::Status;
 use tracing::info;
 
+use crate::backups::RECIPIENTS;
 use crate::exchange::json;
 use crate::member_reports::{self, MemberReports, label};
 use crate::pilot::Pilot;
-
-/// The setting with the recipients of the scheduled backups.
-pub const RECIPIENTS: &str = "backup-encrypt-to";
 
 /// A retention has no meaning without its mode, so both are stored together.
 const COMPACTION: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retention"];
