@@ -159,27 +159,36 @@ fn an_update_stops_at_the_first_pod_that_refuses_clients() {
 
 /// This is the usual way to change the volume template.
 #[test]
-fn an_upgrade_without_the_statefulset_keeps_the_quorum() {
+fn an_upgrade_without_the_statefulset_restarts_no_pod() {
     let site = Site::start();
-    site.run(&format!(
-        "helm install etcd {CHART} --values=/run/values.yaml --set=replicas=5 --wait"
-    ));
-    let orphan = "kubectl delete statefulset etcd --cascade=orphan";
+    site.run(&format!("helm install etcd {CHART} --set=replicas=5 --wait"));
+    let survivors = "kubectl get pods etcd-1 etcd-2 --output=jsonpath={..containerID}";
+    let (containers, orphan) =
+        (site.run(survivors), "kubectl delete statefulset etcd --cascade=orphan");
+    let wait_for_three = || {
+        let ready = "kubectl get statefulset etcd --output=jsonpath=({.status.readyReplicas})";
+        wait_for("(3)", || site.attempt(ready));
+        let status = "kubectl exec etcd-0 -- etcdctl autopilot status";
+        wait_for("voters: 3, wanted: 3", || site.attempt(status));
+    };
     site.run(orphan);
-    site.run(&upgrade("replicas=3"));
-    site.check(3);
+    site.run(&upgrade("replicas=3,storage.size=7Gi"));
+    wait_for_three();
 
     site.run(orphan);
-    site.run("kubectl delete pod etcd-0");
-    wait_for("silent", || site.attempt(&etcdctl("autopilot status")));
-    site.attempt(&upgrade("flags.no-such-flag=1,hook.timeoutSeconds=20")).expect_err("a refusal");
-    // Without a quorum, the pods must not pass for those of an installation.
-    site.run("kubectl delete pod etcd-1");
-    site.run("kubectl wait pod/etcd-2 --for=condition=Ready=false --timeout=3m");
-    site.attempt(&upgrade("flags.no-such-flag=1,hook.timeoutSeconds=20")).expect_err("a refusal");
+    let error = site.attempt(&upgrade("tls.peerSecret=peer --no-hooks")).expect_err("peer TLS");
+    assert!(error.contains("the founders must stay http:"), "{error}");
+    let line = upgrade("flags.no-such-flag=1,hook.timeoutSeconds=20");
+    let helm = site.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
+    wait_for("this would restart etcd-0", || site.attempt("kubectl logs job/etcd-members"));
+    finish(helm).expect_err("a refusal");
     site.attempt("kubectl get statefulset etcd").expect_err("nothing has changed");
-    site.run(&format!("helm upgrade etcd {CHART} --values=/run/values.yaml --no-hooks"));
-    site.check(3);
+
+    // A voter that is down is no obstacle.
+    site.run("kubectl delete pod etcd-0");
+    site.run(&upgrade("storage.size=8Gi"));
+    wait_for_three();
+    assert_eq!(site.run(survivors), containers);
 }
 
 #[test]

@@ -104,7 +104,8 @@ fn pause(call: &Call) -> Result<(), Failure> {
     if let Some(founders) = set["metadata"]["annotations"]["etcdd/founders"].as_str()
         && wanted.as_ref().is_some_and(|it| it != founders)
     {
-        let how = "keep founders, clusterDomain and peer TLS as they are";
+        let how = "keep founders, clusterDomain and peer TLS as they are; to undo a change of \
+                   those, skip the hooks once";
         return Err(Failure::arguments(format!("the founders must stay {founders}: {how}")));
     }
     let size = format!("{} of {}", call.flags.int("voters"), call.flags.strings("members").len());
@@ -137,26 +138,25 @@ fn pause(call: &Call) -> Result<(), Failure> {
     api.statefulset(Method::PATCH, Some(strategy.patch(call))).map(drop)
 }
 
-/// Without a StatefulSet, nothing can be paused. Argo CD runs the first hook before an
-/// installation, and operators delete a StatefulSet without its pods to change the volume template.
+/// Without a StatefulSet, nothing can be paused, so no pod may restart. Argo CD runs the first hook
+/// before an installation, and operators delete a StatefulSet without its pods to change the volume
+/// template.
 fn adopt(call: &Call, api: &KubernetesApi<'_>) -> Result<(), Failure> {
-    let names = call.flags.strings("members").iter();
-    let pods = names.map(|name| pod_state(api, name, &Value::Null));
-    let pods = pods.collect::<Result<Vec<_>, _>>()?;
-    if pods.iter().all(|pod| pod.uid.is_null()) {
-        return Ok(());
+    // Neither the variable nor the annotation exists in the chart of release 0.1.4.
+    let (wanted, mut has_pods) = (Value::from(env::var("ETCDD_TEMPLATE").ok()), false);
+    for name in call.flags.strings("members") {
+        let Some(pod) = live_pod(api, name)? else { continue };
+        if pod["metadata"]["annotations"]["etcdd/template"] != wanted {
+            let why = format!(
+                "this would restart {name}, but without the StatefulSet nothing can guard the \
+                 quorum; first recreate it with the deployed chart and pod settings, and then \
+                 upgrade again"
+            );
+            return Err(Failure::new(Exit::Error, why));
+        }
+        has_pods = true;
     }
-    let ready = Vec::from_iter(pods.iter().filter(|pod| pod.is_ready));
-    let obstacle = match ready.is_empty() {
-        true => Some("no pod is ready".to_owned()),
-        false => find_obstacle(call, &ready, ""),
-    };
-    if let Some(why) = obstacle {
-        let how = "without the StatefulSet, an update could cost the quorum; first recreate it by \
-                   an upgrade with --no-hooks that leaves the pods as they are";
-        return Err(Failure::new(Exit::Error, format!("{why}; {how}")));
-    }
-    autopilot::set(call)
+    if has_pods { autopilot::set(call).inspect_err(|_| eprintln!("{BYPASS}")) } else { Ok(()) }
 }
 
 /// Why a pod cannot restart: one of these others misses a voter other than `exempt`, an updated one
@@ -301,27 +301,29 @@ fn replaceable(pods: &[PodState], voters: i64) -> Vec<&PodState> {
 
 /// The wanted pods that the StatefulSet has at present.
 fn pods(call: &Call, api: &KubernetesApi<'_>, set: &Value) -> Result<Vec<PodState>, Failure> {
+    let state = |(name, _): (&String, u64)| {
+        let (name, found) = (name.clone(), live_pod(api, name)?);
+        let Some(pod) = found else { return Ok(PodState { name, ..PodState::default() }) };
+        let list = |field: &str| pod["status"][field].as_array().into_iter().flatten();
+        Ok(PodState {
+            name,
+            address: pod["status"]["podIP"].as_str().unwrap_or_default().to_owned(),
+            is_ready: list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True"),
+            is_running: list("containerStatuses")
+                .any(|it| it["name"] == "etcdd" && it["state"]["running"].is_object()),
+            is_outdated: pod["metadata"]["labels"]["controller-revision-hash"]
+                != set["status"]["updateRevision"],
+            uid: pod["metadata"]["uid"].clone(),
+        })
+    };
     let names = call.flags.strings("members").iter();
-    let present = names.zip(0..set["spec"]["replicas"].as_u64().unwrap_or(0));
-    present.map(|(name, _)| pod_state(api, name, &set["status"]["updateRevision"])).collect()
+    names.zip(0..set["spec"]["replicas"].as_u64().unwrap_or(0)).map(state).collect()
 }
 
-/// `revision` is the hash of the newest template.
-fn pod_state(api: &KubernetesApi<'_>, name: &str, revision: &Value) -> Result<PodState, Failure> {
-    let (name, found) = (name.to_owned(), api.pod(Method::GET, name, None)?);
-    let Some(pod) = found.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) else {
-        return Ok(PodState { name, ..PodState::default() });
-    };
-    let list = |field: &str| pod["status"][field].as_array().into_iter().flatten();
-    Ok(PodState {
-        name,
-        address: pod["status"]["podIP"].as_str().unwrap_or_default().to_owned(),
-        is_ready: list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True"),
-        is_running: list("containerStatuses")
-            .any(|it| it["name"] == "etcdd" && it["state"]["running"].is_object()),
-        is_outdated: pod["metadata"]["labels"]["controller-revision-hash"] != *revision,
-        uid: pod["metadata"]["uid"].clone(),
-    })
+/// The pod with this name, unless it is missing or terminating.
+fn live_pod(api: &KubernetesApi<'_>, name: &str) -> Result<Option<Value>, Failure> {
+    let pod = api.pod(Method::GET, name, None)?;
+    Ok(pod.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()))
 }
 
 /// The lowest ordinal that Kubernetes updates by itself, or `None` for `OnDelete`.

@@ -24,7 +24,8 @@
   {{- $env = append $env (dict "name" "ETCDD_PASSWORD_FILE" "value" "/etc/etcdd/root/password") }}
 {{- end }}
 {{- if eq (last $command) "pause" }}
-  {{- /* A variable, because an image of release 0.1.4 would reject a flag. */}}
+  {{- /* Variables, because an image of release 0.1.4 would reject a flag. */}}
+  {{- $env = append $env (dict "name" "ETCDD_TEMPLATE" "value" (include "etcdd.memberHash" .)) }}
   {{- $env = append $env (dict "name" "ETCDD_FOUNDERS" "value" (include "etcdd.founders" .)) }}
 {{- end -}}
 activeDeadlineSeconds: {{ int .Values.hook.timeoutSeconds }}

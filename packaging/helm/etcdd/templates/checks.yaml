@@ -39,7 +39,20 @@
 {{- if and $live (not (deepEqual $live.spec.selector.matchLabels (include "etcdd.selector" . | fromYaml))) }}
   {{- fail "the selector cannot change: keep nameOverride and fullnameOverride as they were at the installation" }}
 {{- end }}
-{{- with $live | dig "metadata" "annotations" "etcdd/founders" "" }}
+{{- $founders := $live | dig "metadata" "annotations" "etcdd/founders" "" }}
+{{- /* Operators delete the StatefulSet without its pods to change the volume template. */}}
+{{- if and .Release.IsUpgrade (not $live) }}
+  {{- range until (int .Values.replicas) }}
+    {{- range lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name .) | dig "spec" "containers" list }}
+      {{- range .command }}
+        {{- if hasPrefix "--autopilot-founders=" . }}
+          {{- $founders = trimPrefix "--autopilot-founders=" . }}
+        {{- end }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- with $founders }}
   {{- if ne . (include "etcdd.founders" $) }}
     {{- fail (printf "the founders must stay %s: keep founders, clusterDomain and tls.peerSecret; without peer TLS, set tls.certManager.peers=false" .) }}
   {{- end }}
