@@ -178,7 +178,7 @@ fn an_upgrade_without_the_statefulset_restarts_no_pod() {
     site.run(orphan);
     let error = site.attempt(&upgrade("tls.peerSecret=peer --no-hooks")).expect_err("peer TLS");
     assert!(error.contains("the founders must stay http:"), "{error}");
-    let line = upgrade("flags.no-such-flag=1,hook.timeoutSeconds=20");
+    let line = upgrade("flags.no-such-flag=true,hook.timeoutSeconds=20");
     let helm = site.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
     wait_for("this would restart etcd-0", || site.attempt("kubectl logs job/etcd-members"));
     finish(helm).expect_err("a refusal");
