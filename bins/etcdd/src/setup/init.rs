@@ -232,7 +232,7 @@ fn check_arguments(Site { flags, arguments, given, .. }: &Site<'_>) -> Result<()
         && flags.string("restore").is_empty()
     {
         "--restore must name the backups".into()
-    } else if flags.bool(restore::SKIP_KEY) && !given.contains_key(backups::RECIPIENTS) {
+    } else if flags.bool(restore::SKIP_KEY) && !given.contains_key(config::RECIPIENTS_FLAG) {
         "without the newest key, new backups need one; add `-- --backup-encrypt-to=KEY`".into()
     } else {
         return Ok(());

@@ -1,8 +1,8 @@
 //! What `etcdd init --restore` takes from the backups, and checks in them.
 
-use autopilot::backups::RECIPIENTS;
 use autopilot::{Heritage, backups};
 use backup::{Manifest, RestorePoint, Store};
+use config::RECIPIENTS_FLAG;
 use member::{BackupConfig, Config, RestoreConfig};
 use pki::{CaState, Credential};
 use proto::autopilotpb::Registry;
@@ -37,7 +37,7 @@ impl Source {
         self.recipients.split(',').find(has_leaked).map_or(Ok(()), |key| {
             Err(format!(
                 "the backup key {key} has leaked; name another one for new backups with `-- \
-                 --{RECIPIENTS}=RECIPIENT`"
+                 --{RECIPIENTS_FLAG}=RECIPIENT`"
             ))
         })
     }
@@ -102,7 +102,7 @@ pub(super) async fn examine_backups(
         );
     }
     let (heritage, recipients) = read_heritage(site, &store, &backup, &newest).await?;
-    let recipients = site.given.get(RECIPIENTS).cloned().unwrap_or(recipients);
+    let recipients = site.given.get(RECIPIENTS_FLAG).cloned().unwrap_or(recipients);
     Ok(Some(Source {
         config,
         backup,
@@ -237,15 +237,15 @@ pub(super) fn update_registry(
     }
     if let Some(list) = Some(source.recipients.clone()).filter(|it| !it.is_empty()) {
         // A shared setting also overrides the former key in the flags of the former machines.
-        if settings.contains_key(RECIPIENTS)
+        if settings.contains_key(RECIPIENTS_FLAG)
             || config
                 .live_settings()
-                .get(RECIPIENTS)
+                .get(RECIPIENTS_FLAG)
                 .is_some_and(|it| !it.is_empty() && *it != list)
         {
-            settings.insert(RECIPIENTS.to_owned(), list.clone());
+            settings.insert(RECIPIENTS_FLAG.to_owned(), list.clone());
         }
-        registry.flags.insert(RECIPIENTS.to_owned(), list);
+        registry.flags.insert(RECIPIENTS_FLAG.to_owned(), list);
     }
     for (name, value) in config.live_settings() {
         let is_given = |it: &String| {

@@ -17,6 +17,3 @@ pub use current::CurrentSchedule;
 pub(crate) use current::{check_new_target, older_than};
 pub use restore::{check_flags, has_any, is_repeated, must_restore, restore, restore_point};
 pub use target::{is_snapshot, open, open_to_restore};
-
-/// The setting with the recipients of the scheduled backups.
-pub const RECIPIENTS: &str = "backup-encrypt-to";

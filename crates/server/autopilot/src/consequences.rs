@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use config::RECIPIENTS_FLAG;
 use pki::Variables;
 use proto::autopilotpb::ConfigConsequence;
 use proto::message;
 
-use crate::backups::RECIPIENTS;
 use crate::member_reports::label;
 use crate::pilot::Pilot;
 use crate::settings::Proposal;
@@ -39,8 +39,8 @@ pub(crate) async fn of(pilot: &Pilot, proposal: &Proposal) -> Vec<ConfigConseque
         // A member shows no recipients while its backups are stopped.
         for (values, shared) in [(&mut before, &proposal.present), (&mut after, &proposal.next)] {
             if values.get(TARGET).is_none_or(String::is_empty) {
-                let list = shared.get(RECIPIENTS).or(report.flags.get(RECIPIENTS));
-                values.insert(RECIPIENTS.to_owned(), list.cloned().unwrap_or_default());
+                let list = shared.get(RECIPIENTS_FLAG).or(report.flags.get(RECIPIENTS_FLAG));
+                values.insert(RECIPIENTS_FLAG.to_owned(), list.cloned().unwrap_or_default());
             }
         }
         let change = Change { before: &before, after: &after };
@@ -149,7 +149,8 @@ impl Change<'_> {
     }
 
     fn dropped_recipients(&self) -> Option<String> {
-        let names = self.dropped(RECIPIENTS).filter(|_| !self.values(RECIPIENTS)[1].is_empty())?;
+        let [_, after] = self.values(RECIPIENTS_FLAG);
+        let names = self.dropped(RECIPIENTS_FLAG).filter(|_| !after.is_empty())?;
         Some(format!(
             "new backups are not encrypted to {names}; keep that key for the older ones, which \
              have the CA keys; if it has leaked, run `etcdctl ca start --leaked-backup-key`"
@@ -157,7 +158,7 @@ impl Change<'_> {
     }
 
     fn end_of_encryption(&self) -> Option<String> {
-        let [before, after] = self.values(RECIPIENTS);
+        let [before, after] = self.values(RECIPIENTS_FLAG);
         (!before.is_empty() && after.is_empty())
             .then(|| "new backups are not encrypted, and lack the CAs".to_owned())
     }

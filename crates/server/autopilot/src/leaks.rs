@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use config::RECIPIENTS_FLAG;
 use proto::autopilotpb::{CaRotateRequest, ConfigSetRequest, Machine};
 use proto::message;
 use tonic::Status;
 
-use crate::backups::RECIPIENTS;
 use crate::member_reports::{self, MemberReports};
 use crate::pilot::Pilot;
 use crate::{machines, settings};
@@ -69,7 +69,7 @@ impl Leaks {
         if let Some(next) = &self.replacement {
             let list = Vec::from_iter(next.iter().map(String::as_str)).join(",");
             notes.push(format!("Scheduled backups are encrypted to {list}."));
-            let set = [(RECIPIENTS.to_owned(), list)].into();
+            let set = [(RECIPIENTS_FLAG.to_owned(), list)].into();
             settings::set(pilot, &message!(ConfigSetRequest { set: set })).await?;
         }
         if !self.recipients.is_empty() {
@@ -94,7 +94,8 @@ impl Leaks {
 
 /// The recipients to which any of these members encrypts its scheduled backups.
 pub(crate) fn recipients(reports: &MemberReports) -> BTreeSet<String> {
-    let lists = reports.iter().flat_map(|(_, it)| it).filter_map(|it| it.settings.get(RECIPIENTS));
+    let lists =
+        reports.iter().flat_map(|(_, it)| it).filter_map(|it| it.settings.get(RECIPIENTS_FLAG));
     lists.flat_map(|list| list.split_terminator(',')).map(str::to_owned).collect()
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::body::Body;
-use config::Config;
+use config::{Config, RECIPIENTS_FLAG};
 use futures_util::future::join_all;
 use pki::{MachineDir, Variables, bundle};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,6 @@ use tls::{Connector, ParsedCertificate};
 use tonic::{Code, Status};
 use urls::Url;
 
-use crate::backups::RECIPIENTS;
 use crate::exchange::{Contact, json, request};
 use crate::expiry::unix_seconds;
 use crate::listener_rules;
@@ -250,14 +249,14 @@ async fn check_settings(
         let credential = directory.credential()?;
         keyring.check(&credential, &profile(&next, &credential)?)?;
     }
-    if before[RECIPIENTS] != after[RECIPIENTS]
+    if before[RECIPIENTS_FLAG] != after[RECIPIENTS_FLAG]
         && let Ok(state) = pilot.ca_state()
         && let Some(leaked) =
-            after[RECIPIENTS].split(',').find(|it| state.leaked_recipients.contains(*it))
+            after[RECIPIENTS_FLAG].split(',').find(|it| state.leaked_recipients.contains(*it))
     {
         return Err(format!("the private key of {leaked} has leaked; use a new one"));
     }
-    let has_changed = [RECIPIENTS, "backup-target"].iter().any(|it| before[*it] != after[*it]);
+    let has_changed = [RECIPIENTS_FLAG, "backup-target"].iter().any(|it| before[*it] != after[*it]);
     match next.cluster.autopilot.backups.filter(|_| has_changed) {
         None => Ok(()),
         #[cfg(feature = "backups")]

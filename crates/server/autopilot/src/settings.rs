@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use config::{AutoCompaction, Config};
+use config::{AutoCompaction, Config, RECIPIENTS_FLAG};
 use metrics::Page;
 use pki::{MachineDir, Variables};
 use proto::autopilotpb::{ConfigResponse, ConfigSetRequest, MemberSettings, Registry};
@@ -14,7 +14,6 @@ use proto::message;
 use tonic::Status;
 use tracing::info;
 
-use crate::backups::RECIPIENTS;
 use crate::exchange::json;
 use crate::member_reports::{self, MemberReports, label};
 use crate::pilot::Pilot;
@@ -56,7 +55,7 @@ pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Res
 pub fn show(pilot: &Pilot, page: &mut Page) {
     for (name, mut value) in pilot.effective_config().iter().flat_map(Config::live_settings) {
         // Metrics need no login, and a digest is enough to compare members.
-        if !value.is_empty() && [RECIPIENTS, "backup-target"].contains(&&*name) {
+        if !value.is_empty() && [RECIPIENTS_FLAG, "backup-target"].contains(&&*name) {
             value = format!("sha256:{:.8}", pki::hash(value));
         }
         page.add("etcdd_setting", &[("name", &*name), ("value", &*value)], true);

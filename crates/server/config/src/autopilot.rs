@@ -12,6 +12,9 @@ use crate::flags::Settings;
 use crate::inheritance::inherited_flags;
 use crate::invalid::BadConfig;
 
+/// The flag with the recipients of the scheduled backups.
+pub const RECIPIENTS_FLAG: &str = "backup-encrypt-to";
+
 /// The shortest period. In a configuration file, a number without a unit means nanoseconds.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
@@ -98,7 +101,7 @@ impl AutopilotConfig {
             duration
                 .ok_or_else(|| format!("--{flag} must be at least {}", go::format_duration(min)))
         };
-        let recipients = settings.text("backup-encrypt-to").split_terminator(',');
+        let recipients = settings.text(RECIPIENTS_FLAG).split_terminator(',');
         let text = |flag| Some(settings.text(flag).to_owned()).filter(|it| !it.is_empty());
         let number = |flag| Some(settings.int(flag)).filter(|it| *it != 0);
         let restore = RestoreConfig {
@@ -183,7 +186,7 @@ fn check_combinations(settings: &Settings) -> Result<(), String> {
         ("autopilot-restore-rev", "autopilot-restore"),
         ("autopilot-restore-skip-hash-check", "autopilot-restore"),
         ("autopilot-restore-time", "autopilot-restore"),
-        ("backup-encrypt-to", "backup-target"),
+        (RECIPIENTS_FLAG, "backup-target"),
         ("backup-interval", "backup-target"),
         ("backup-keep-for", "backup-target"),
         ("client-cert-optional", "trusted-ca-file"),

@@ -56,7 +56,7 @@ mod yaml;
 pub use self::audit::AuditConfig;
 pub use self::config::{ClusterState, Config, LeaseCheckpoints};
 pub use advertise::host_name;
-pub use autopilot::{AutopilotConfig, BackupConfig, RestoreConfig};
+pub use autopilot::{AutopilotConfig, BackupConfig, RECIPIENTS_FLAG, RestoreConfig};
 pub use cluster::{ClusterConfig, JournalConfig, listing};
 pub use compaction::{AutoCompaction, CompactionSteps};
 pub use diagnostics::{DiagnosticsConfig, TracingConfig};
