@@ -68,6 +68,9 @@ const BYPASS: &str = "If the members refuse this hook or need this change to sta
 /// `--run`, because the hook of an interrupted upgrade may still run during a later one.
 const PAUSED: &str = "etcdd/paused";
 
+/// The environment variable with the bootstrap members that the chart's values ask for.
+const FOUNDERS: &str = "ETCDD_FOUNDERS";
+
 /// The pause between two looks at the pods. Their readiness is probed about as often.
 const POLL: Duration = Duration::from_secs(2);
 
@@ -97,12 +100,9 @@ struct PodState {
 fn pause(call: &Call) -> Result<(), Failure> {
     let api = KubernetesApi::in_pod(call)?;
     let Some(set) = api.statefulset(Method::GET, None)? else { return adopt(call, &api) };
-    // Helm checks this earlier, but `helm template` cannot. The chart of release 0.1.4 neither
-    // sets the variable nor lets the jobs be read.
-    let wanted = env::var("ETCDD_FOUNDERS").ok();
-    let can_read_jobs = wanted.is_some();
+    // Helm checks this earlier, but `helm template` cannot.
     if let Some(founders) = set["metadata"]["annotations"]["etcdd/founders"].as_str()
-        && wanted.as_ref().is_some_and(|it| it != founders)
+        && env::var(FOUNDERS).is_ok_and(|it| it != founders)
     {
         let how = "keep founders, clusterDomain and peer TLS as they are; to undo a change of \
                    those, skip the hooks once";
@@ -118,7 +118,9 @@ fn pause(call: &Call) -> Result<(), Failure> {
         autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
     // `kubectl apply` starts both hooks after the change, so the second one may have ended already.
-    if set["metadata"]["annotations"][PAUSED].is_null() && can_read_jobs && is_applied(call, &api)?
+    if set["metadata"]["annotations"][PAUSED].is_null()
+        && can_read_jobs()
+        && is_applied(call, &api)?
     {
         return write_out(b"Both hooks run after the change, so updates are not paused.\n");
     }
@@ -142,11 +144,12 @@ fn pause(call: &Call) -> Result<(), Failure> {
 /// before an installation, and operators delete a StatefulSet without its pods to change the volume
 /// template.
 fn adopt(call: &Call, api: &KubernetesApi<'_>) -> Result<(), Failure> {
-    // Neither the variable nor the annotation exists in the chart of release 0.1.4.
-    let (wanted, mut has_pods) = (Value::from(env::var("ETCDD_TEMPLATE").ok()), false);
+    let template = |object: &Value| object["metadata"]["annotations"]["etcdd/template"].clone();
+    let own = if can_read_jobs() { job(call, api, "members")? } else { None };
+    let (wanted, mut has_pods) = (template(&own.unwrap_or_default()), false);
     for name in call.flags.strings("members") {
         let Some(pod) = live_pod(api, name)? else { continue };
-        if pod["metadata"]["annotations"]["etcdd/template"] != wanted {
+        if template(&pod) != wanted {
             let why = format!(
                 "this would restart {name}, but without the StatefulSet nothing can guard the \
                  quorum; first recreate it with the deployed chart and pod settings, and then \
@@ -203,10 +206,19 @@ fn members_at(call: &Call, pod: &PodState) -> Result<Vec<MemberStatus>, Failure>
 /// it only afterwards, so one that they have left behind is older.
 fn is_applied(call: &Call, api: &KubernetesApi<'_>) -> Result<bool, Failure> {
     let created = |suffix: &str| -> Result<Option<String>, Failure> {
-        let job = api.job(&format!("{}-{suffix}", call.flags.string("statefulset")))?;
+        let job = job(call, api, suffix)?;
         Ok(job.and_then(|it| it["metadata"]["creationTimestamp"].as_str().map(str::to_owned)))
     };
     Ok(created("members")?.zip(created("resume")?).is_some_and(|(own, second)| own <= second))
+}
+
+/// The chart of release 0.1.4 neither sets this variable nor lets the jobs be read.
+fn can_read_jobs() -> bool {
+    env::var_os(FOUNDERS).is_some()
+}
+
+fn job(call: &Call, api: &KubernetesApi<'_>, suffix: &str) -> Result<Option<Value>, Failure> {
+    api.job(&format!("{}-{suffix}", call.flags.string("statefulset")))
 }
 
 /// The first hook without access to Kubernetes. A pod has variables for each existing Service.

@@ -24,8 +24,7 @@
   {{- $env = append $env (dict "name" "ETCDD_PASSWORD_FILE" "value" "/etc/etcdd/root/password") }}
 {{- end }}
 {{- if eq (last $command) "pause" }}
-  {{- /* Variables, because an image of release 0.1.4 would reject a flag. */}}
-  {{- $env = append $env (dict "name" "ETCDD_TEMPLATE" "value" (include "etcdd.memberHash" .)) }}
+  {{- /* A variable, because an image of release 0.1.4 would reject a flag. */}}
   {{- $env = append $env (dict "name" "ETCDD_FOUNDERS" "value" (include "etcdd.founders" .)) }}
 {{- end -}}
 activeDeadlineSeconds: {{ int .Values.hook.timeoutSeconds }}

@@ -66,6 +66,8 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "etcdd.hook" (list . "members" "pre-upgrade,pre-rollback" 0) | nindent 2 }}
+    {{- /* An annotation, because `kubectl apply` cannot change the spec of a Job. */}}
+    etcdd/template: {{ include "etcdd.memberHash" . | quote }}
 spec:
   {{- include "etcdd.job" (list . "kubernetes" "pause") | nindent 2 }}
 ---
