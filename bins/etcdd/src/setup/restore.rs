@@ -102,7 +102,12 @@ pub(super) async fn examine_backups(
         );
     }
     let (heritage, recipients) = read_heritage(site, &store, &backup, &newest).await?;
-    let recipients = site.given.get(RECIPIENTS_FLAG).cloned().unwrap_or(recipients);
+    let given = site.given.get(RECIPIENTS_FLAG);
+    // An unset shell variable looks the same.
+    if given.is_some_and(String::is_empty) && !recipients.is_empty() {
+        eprintln!("Warning: --{RECIPIENTS_FLAG} is empty, so new backups are not encrypted");
+    }
+    let recipients = given.cloned().unwrap_or(recipients);
     Ok(Some(Source {
         config,
         backup,

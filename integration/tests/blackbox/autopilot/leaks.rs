@@ -260,6 +260,24 @@ fn a_restore_on_a_new_machine_learns_of_a_leak_from_the_data() {
     assert!(!old.reveals_key_of(&fresh, folders[1].path()));
 }
 
+#[test]
+fn a_restore_warns_when_it_ends_the_encryption() {
+    let (key, mut a) = (BackupKey::generate(), Machine::new("a"));
+    let directories = [(); 2].map(|()| TempDir::new().unwrap());
+    let [target, other] = directories.each_ref().map(|it| it.path().to_str().unwrap());
+    let encrypt = format!("--backup-encrypt-to={}", key.recipient());
+    a.init(&["--", "--backup-target", target, "--backup-interval=1s", &encrypt]);
+    let (etcdctl, identity) = (a.etcdctl(), a.folder.path().join("identity"));
+    wait_for_line(&etcdctl, &["backup", "list", target], &["encrypted"]);
+    fs::remove_dir_all(a.stop().file("data")).unwrap();
+    fs::write(&identity, key.private()).unwrap();
+    let source = ["--restore", target, "--identity-file", identity.to_str().unwrap()];
+    a.init(&[&source[..], &["--", "--backup-target", other, "--backup-encrypt-to="]].concat());
+    a.wait_for("new backups are not encrypted");
+    put_and_wait_for_backup(&etcdctl, "after", other);
+    assert!(!etcdctl.run(&["backup", "list", other]).contains("encrypted"));
+}
+
 #[track_caller]
 fn check_leak_is_refused(machine: &Machine, flags: &[&str]) {
     let ran = harness::output(&mut machine.command(&[&["init"], flags].concat()), "", PATIENCE);
