@@ -102,12 +102,7 @@ pub(super) async fn examine_backups(
         );
     }
     let (heritage, recipients) = read_heritage(site, &store, &backup, &newest).await?;
-    let given = site.given.get(RECIPIENTS_FLAG);
-    // An unset shell variable looks the same.
-    if given.is_some_and(String::is_empty) && !recipients.is_empty() {
-        eprintln!("Warning: --{RECIPIENTS_FLAG} is empty, so new backups are not encrypted");
-    }
-    let recipients = given.cloned().unwrap_or(recipients);
+    let recipients = given_recipients_or(site, recipients);
     Ok(Some(Source {
         config,
         backup,
@@ -118,6 +113,15 @@ pub(super) async fn examine_backups(
         heritage,
         recipients,
     }))
+}
+
+fn given_recipients_or(site: &Site<'_>, former: String) -> String {
+    let Some(given) = site.given.get(RECIPIENTS_FLAG) else { return former };
+    // An unset shell variable looks the same.
+    if given.is_empty() && !former.is_empty() {
+        eprintln!("Warning: --{RECIPIENTS_FLAG} is empty, so new backups are not encrypted");
+    }
+    given.clone()
 }
 
 fn requested_restore(Site { flags, .. }: &Site<'_>) -> RestoreConfig {
