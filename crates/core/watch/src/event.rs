@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mvcc::{Changes, EventKind, Interval, LargeRevision, Snapshot};
 use units::Revision;
 
-use crate::{LazyResponse, Span};
+use crate::{Span, StreamItem};
 
 /// Identifies a stream of a client. The caller that opens the stream chooses the id, and never uses
 /// an id twice.
@@ -56,7 +56,7 @@ pub enum Event {
     /// Sets how much memory the responses of all streams may take. Above it, each stream has only
     /// a short queue, and its watchers fall behind sooner. At first there is no limit.
     Limit {
-        /// The sum of the responses' [costs](crate::Response::cost).
+        /// The sum of the responses' [costs](StreamItem::cost).
         bytes: usize,
     },
     /// A client has opened a stream.
@@ -76,13 +76,13 @@ pub enum Event {
         /// The result.
         outcome: ReadOutcome,
     },
-    /// Asks for a [receipt](LazyResponse::is_receipt), which shows that the stream's earlier
+    /// Asks for a [receipt](StreamItem::Receipt), which shows that the stream's earlier
     /// requests are handled. Some of them have no other answer.
     Receipt {
         /// The stream.
         stream: StreamId,
     },
-    /// Asks for a [resume point](LazyResponse::is_resume_point) immediately.
+    /// Asks for a [resume point](StreamItem::ResumePoint) immediately.
     ResumePoint {
         /// The stream.
         stream: StreamId,
@@ -104,7 +104,7 @@ pub enum Event {
     Taken {
         /// The stream.
         stream: StreamId,
-        /// The [`cost`](crate::Response::cost) of the response.
+        /// The [`cost`](StreamItem::cost) of the response.
         cost: usize,
     },
     /// Like [`Changed`](Self::Changed), for a revision whose events are only in the engine.
@@ -164,8 +164,8 @@ pub enum Effect {
     Deliver {
         /// The stream.
         stream: StreamId,
-        /// The response.
-        response: LazyResponse,
+        /// The item to queue.
+        item: StreamItem,
     },
     /// Read old changes from the engine, without delaying writes. Report the result by
     /// [`Event::ReadDone`]. [`ReadRequest::read`] does the reading.

@@ -12,14 +12,15 @@ use mvcc::{Changes, Interval, LargeRevision, Snapshot};
 use units::{Revision, Time, planted};
 
 use crate::matching::Matching;
+use crate::response::NO_WATCHER;
 use crate::ring::Ring;
 use crate::scans::{ScanRequest, Scans};
 use crate::stored::KeptSnapshots;
 use crate::stream::{QueuedBytes, Stream};
 use crate::watcher::{Phase, Watcher, WatcherKey};
 use crate::{
-    Body, Create, Effect, Event, LazyResponse, ReadOutcome, Refusal, Response, RevisionEvents,
-    Span, StoredEvents, StreamId, WatchId,
+    Body, Create, Effect, Event, PendingResponse, ReadOutcome, Refusal, Response, RevisionEvents,
+    Span, StoredEvents, StreamId, StreamItem, WatchId,
 };
 
 /// Without watchers, the ring only serves a first one that starts just after its client's read.
@@ -28,9 +29,6 @@ const UNWATCHED_RING_BYTES: usize = 1 << 20;
 /// Watchers and streams that one step passes over, or adds to the queue for the engine. Each takes
 /// some lookups, so the step stays well below a millisecond.
 const STEP_VISITS_MAX: usize = 1_024;
-
-/// The watcher id of responses that belong to no watcher, or to all watchers of a stream.
-const NO_WATCHER: WatchId = WatchId(-1);
 
 /// The options of a hub.
 #[derive(Clone, Copy, Debug)]
@@ -285,8 +283,7 @@ impl Hub {
 
     fn receipt(&mut self, id: StreamId) {
         if self.streams.contains_key(&id) {
-            let response = Response { id: NO_WATCHER, revision: Revision(0), body: Body::Progress };
-            self.enqueue(id, LazyResponse { is_receipt: true, ..response.into() });
+            self.enqueue(id, StreamItem::Receipt);
         }
     }
 
@@ -305,9 +302,7 @@ impl Hub {
         let Some(stream) = self.streams.get(&id) else { return };
         // A watcher that starts at the next revision resumes there, too.
         let is_known = stream.is_synced(self.revision.next());
-        let revision = if is_known { self.revision } else { Revision(0) };
-        let response = Response { id: NO_WATCHER, revision, body: Body::Progress };
-        self.enqueue(id, LazyResponse { is_resume_point: true, ..response.into() });
+        self.enqueue(id, StreamItem::ResumePoint(is_known.then_some(self.revision)));
     }
 
     /// Queues a watcher for a step of catching up that begins with the revision `next`.
@@ -617,7 +612,7 @@ impl Hub {
         watcher.quiet = false;
         let body = Body::Events(watcher.delivery(picked));
         let response = Response { id: key.1, revision: self.revision, body };
-        self.enqueue(key.0, LazyResponse { stored, ..response.into() });
+        self.enqueue(key.0, StreamItem::Response(PendingResponse { response, stored }));
     }
 
     fn deliver(&mut self, id: StreamId, name: WatchId, body: Body) {
@@ -626,15 +621,15 @@ impl Hub {
             Body::Compacted { .. } => Revision(0),
             _ => self.revision,
         };
-        self.enqueue(id, Response { id: name, revision, body }.into());
+        self.enqueue(id, StreamItem::Response(Response { id: name, revision, body }.into()));
     }
 
-    fn enqueue(&mut self, id: StreamId, lazy: LazyResponse) {
+    fn enqueue(&mut self, id: StreamId, item: StreamItem) {
         let stream = self.streams.get_mut(&id).expect("responses are for open streams");
-        let cost = lazy.response.cost();
+        let cost = item.cost();
         stream.delivered(cost);
         self.queued.total += cost;
-        self.effects.push_back(Effect::Deliver { stream: id, response: lazy });
+        self.effects.push_back(Effect::Deliver { stream: id, item });
     }
 }
 

@@ -12,7 +12,7 @@
 //! ones that it concerns. Any other watcher catches up in steps, from a ring of recent changes or,
 //! if the ring does not reach back far enough, from the engine. One read of the engine runs at a
 //! time, and serves all watchers that need its revisions. The events of a large revision stay in
-//! the engine until they are sent: see [`LazyResponse`].
+//! the engine until they are sent: see [`PendingResponse`].
 //!
 //! # The path of a watch
 //!
@@ -48,6 +48,7 @@
 
 extern crate alloc;
 
+mod compat;
 mod event;
 mod hub;
 mod matching;
@@ -61,12 +62,13 @@ mod watcher;
 #[cfg(test)]
 mod tests;
 
+pub use compat::LazyResponse;
 pub use event::{
     Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId,
 };
 pub use hub::{Config, Hub, WatcherCounts};
-pub use response::{Body, Delivery, Refusal, Response, RevisionEvents};
-pub use stored::{LazyResponse, Span, StoredEvents};
+pub use response::{Body, Delivery, Refusal, Response, RevisionEvents, StreamItem};
+pub use stored::{PendingResponse, Span, StoredEvents};
 
 /// The change of one key in a [`Delivery`].
 pub use mvcc::Event as KeyEvent;

@@ -6,7 +6,26 @@ use alloc::vec::Vec;
 use mvcc::Changes;
 use units::Revision;
 
-use crate::WatchId;
+use crate::{PendingResponse, WatchId};
+
+/// The ID in a response that belongs to no watcher, or to all watchers of a stream.
+pub(crate) const NO_WATCHER: WatchId = WatchId(-1);
+
+/// The approximate size of a queued item without its events, in bytes.
+const ITEM_BYTES: usize = 256;
+
+/// One item in the queue from the hub to a watch stream.
+#[derive(Clone, Debug)]
+pub enum StreamItem {
+    /// A response for the client.
+    Response(PendingResponse),
+    /// The hub has handled every request that preceded the [`Receipt`](crate::Event::Receipt)
+    /// event. The stream uses this for flow control, and does not send it to the client.
+    Receipt,
+    /// The revision after which every watcher of the stream can resume on another member. It is
+    /// `None` if there is no such revision, for example because a watcher is catching up.
+    ResumePoint(Option<Revision>),
+}
 
 /// One response for a stream.
 #[derive(Clone, Debug)]
@@ -73,7 +92,32 @@ pub enum Refusal {
     NegativeStart,
 }
 
+impl StreamItem {
+    /// The number of events, whether in memory or in the engine.
+    #[must_use]
+    pub fn events(&self) -> usize {
+        match self {
+            Self::Response(pending) => pending.events(),
+            Self::Receipt | Self::ResumePoint(_) => 0,
+        }
+    }
+
+    /// The bytes that the item counts against its stream's queue limit.
+    #[must_use]
+    pub fn cost(&self) -> usize {
+        match self {
+            Self::Response(pending) => pending.response.cost(),
+            Self::Receipt | Self::ResumePoint(_) => ITEM_BYTES,
+        }
+    }
+}
+
 impl Response {
+    /// A progress response for all watchers of a stream.
+    pub(crate) fn stream_progress(revision: Revision) -> Self {
+        Self { id: NO_WATCHER, revision, body: Body::Progress }
+    }
+
     /// The number of its events.
     #[must_use]
     pub fn events(&self) -> usize {
@@ -87,11 +131,9 @@ impl Response {
     /// that it uses. This is never 0, so that the number of small responses is bounded too.
     #[must_use]
     pub fn cost(&self) -> usize {
-        /// A response and its place in a queue.
-        const OVERHEAD: usize = 256;
         match &self.body {
-            Body::Events(delivery) => OVERHEAD + delivery.bytes(),
-            _ => OVERHEAD,
+            Body::Events(delivery) => ITEM_BYTES + delivery.bytes(),
+            _ => ITEM_BYTES,
         }
     }
 }

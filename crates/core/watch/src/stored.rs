@@ -26,26 +26,20 @@ const KEPT_MAX: usize = 2;
 
 /// A response whose events may still be in the engine.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct LazyResponse {
+pub struct PendingResponse {
     /// The response. It has no events if they are `stored`.
     pub response: Response,
     /// The events of a large revision.
     pub stored: Option<Arc<StoredEvents>>,
-    /// Whether this answers [`Receipt`](crate::Event::Receipt). It is then not for the client.
-    pub is_receipt: bool,
-    /// Whether this is a progress response that the client did not request. All watchers of the
-    /// stream can resume after its revision, unless that is 0.
-    pub is_resume_point: bool,
 }
 
-impl From<Response> for LazyResponse {
+impl From<Response> for PendingResponse {
     fn from(response: Response) -> Self {
-        Self { response, stored: None, is_receipt: false, is_resume_point: false }
+        Self { response, stored: None }
     }
 }
 
-impl LazyResponse {
+impl PendingResponse {
     /// The number of its events, in memory or in the engine.
     #[must_use]
     pub fn events(&self) -> usize {

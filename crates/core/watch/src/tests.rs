@@ -16,7 +16,7 @@ use units::{Revision, Time};
 
 use crate::{
     Body, Config, Create, Effect, Event, Filters, Hub, LazyResponse, ReadOutcome, ReadRequest,
-    Response, StreamId, WatchId, WatcherCounts,
+    Response, StreamId, StreamItem, WatchId, WatcherCounts,
 };
 
 const STREAM: StreamId = StreamId(7);
@@ -105,9 +105,15 @@ impl World {
     fn drain(&mut self) {
         while let Some(effect) = self.hub.poll() {
             match effect {
-                Effect::Deliver { stream, response: LazyResponse { response, .. } } => {
-                    self.said.push((stream, words(&response)));
-                    self.costs.push((stream, response.cost()));
+                Effect::Deliver { stream, item } => {
+                    let text = match &item {
+                        StreamItem::Response(pending) => words(&pending.response),
+                        StreamItem::Receipt => "receipt".into(),
+                        StreamItem::ResumePoint(None) => "no resume point".into(),
+                        StreamItem::ResumePoint(Some(after)) => format!("resume after {}", after.0),
+                    };
+                    self.said.push((stream, text));
+                    self.costs.push((stream, item.cost()));
                 }
                 Effect::Read(request) => self.reads.push(request),
             }
@@ -464,13 +470,25 @@ fn a_resume_point_has_a_revision_only_if_every_watcher_can_resume_after_it() {
     world.create(create("a", "", 2));
     world.create(create("b", "", 5));
     world.handle(Event::ResumePoint { stream: STREAM });
-    assert_eq!(world.said(), ["0 created (4)", "1 created (4)", "-1 progress (0)"]);
+    assert_eq!(world.said(), ["0 created (4)", "1 created (4)", "no resume point"]);
     world.catch_up();
     world.handle(Event::Compacted { revision: Revision(3) });
     assert_eq!(world.said(), ["0 put a@2 (4)"], "the stream has not subscribed");
     world.handle(Event::ResumePointsAfterCompactions { stream: STREAM });
     world.handle(Event::Compacted { revision: Revision(4) });
-    assert_eq!(world.said(), ["-1 progress (4)"]);
+    assert_eq!(world.said(), ["resume after 4"]);
+}
+
+#[test]
+fn the_released_form_marks_receipts_and_resume_points_with_flags() {
+    let released = |item| {
+        let lazy = LazyResponse::from(item);
+        (words(&lazy.response), lazy.is_receipt, lazy.is_resume_point)
+    };
+    assert_eq!(released(StreamItem::Receipt), ("-1 progress (0)".into(), true, false));
+    assert_eq!(released(StreamItem::ResumePoint(None)), ("-1 progress (0)".into(), false, true));
+    let known = StreamItem::ResumePoint(Some(Revision(4)));
+    assert_eq!(released(known), ("-1 progress (4)".into(), false, true));
 }
 
 #[test]
@@ -774,9 +792,8 @@ fn progress_is_answered_again_after_the_watchers_that_prevented_it_are_canceled(
 fn a_receipt_follows_requests_without_an_answer() {
     let mut world = World::new();
     world.cancel(5);
-    world.hub.handle(Time::ZERO, Event::Receipt { stream: STREAM });
-    let Some(Effect::Deliver { response, .. }) = world.hub.poll() else { panic!("no receipt") };
-    assert!(response.is_receipt && world.said().is_empty());
+    world.handle(Event::Receipt { stream: STREAM });
+    assert_eq!(world.said(), ["receipt"]);
 }
 
 #[test]

@@ -234,6 +234,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
                 self.awaited = Some(index);
                 self.report_state(context);
             }
+            Request::Barrier { ticket } => answer(ticket, Answer::BarrierReached)?,
             Request::KeepAlive { ticket, id } => self.renew(context, now, ticket, id)?,
             Request::Leases { ticket } => answer(ticket, Answer::Leases(self.machine.leases()))?,
             Request::LeaveService(id, why) => {
@@ -532,8 +533,8 @@ impl<S> EtcdMachine<S> {
         let mut reads = Vec::new();
         while let Some(effect) = self.hub.poll() {
             match effect {
-                watch::Effect::Deliver { stream, response } => {
-                    context.carry_out(Effect::Deliver { stream, response })?;
+                watch::Effect::Deliver { stream, item } => {
+                    context.carry_out(Effect::Deliver { stream, item })?;
                 }
                 watch::Effect::Read(read) => reads.push(read),
             }

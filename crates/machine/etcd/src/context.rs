@@ -10,7 +10,7 @@ use node::{Marker, Ticket};
 use state::{Applied, Command, Compacted, Completion, Machine, Published, TokenChange};
 use units::{Entry, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
-use watch::{LazyResponse, ReadRequest, StreamId};
+use watch::{ReadRequest, StreamId, StreamItem};
 
 use crate::request::Answer;
 
@@ -104,8 +104,8 @@ pub enum Effect<'a> {
     Deliver {
         /// The stream.
         stream: StreamId,
-        /// The response.
-        response: LazyResponse,
+        /// The item to queue.
+        item: StreamItem,
     },
     /// Ask the engine to merge its files soon, because many records were deleted.
     MergeSoon,

@@ -13,6 +13,12 @@ use upkeep::TaskId;
 pub enum Request {
     /// See [`upkeep::Effect::AwaitIndex`].
     AwaitIndex(Index),
+    /// Respond without doing anything. The state machine handles its work in order, so the response
+    /// shows that it has finished all earlier work.
+    Barrier {
+        /// The request.
+        ticket: Ticket,
+    },
     /// Renew a lease.
     KeepAlive {
         /// The request.
@@ -57,6 +63,8 @@ pub enum Request {
 /// The answer to a [`Request`].
 #[derive(Debug)]
 pub enum Answer {
+    /// The response to [`Request::Barrier`].
+    BarrierReached,
     /// All leases that this member knows.
     Leases(Vec<LeaseId>),
     /// The remaining time of a lease. The outer `None` means that this member is not the leader,

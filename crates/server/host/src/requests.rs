@@ -200,10 +200,11 @@ impl Requests {
         let event = Event::ProposeChange { ticket, change, by_leader_of: proposer.term() };
         let outcome = self.outcome(ticket, event, Instant::now()).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
-            // The state machine reports to consensus only after it has answered. Until then, a
-            // leader silently drops the next change. Its next answer follows that report. The
-            // change is decided, so its outcome is returned even if this wait fails.
-            let _is_final = timeout(self.config.request_timeout, self.watchers()).await;
+            // The state machine completes the request before it reports the change to consensus,
+            // and until that report a leader silently drops the next change. The change is already
+            // decided, so its outcome is returned even if the barrier fails.
+            let barrier = self.ask_applier(|ticket| Request::Barrier { ticket });
+            let _is_reported = timeout(self.config.request_timeout, barrier).await;
         }
         match outcome? {
             Verdict::Members(members) => Ok(members),

@@ -14,7 +14,7 @@ use state::auth::{Access, Caller};
 use state::permit::{self, LeasePermit};
 use state::{Export, Level, Published, Refusal, TABLES};
 use units::{Index, LeaseId, NodeId, Revision};
-use watch::{LazyResponse, ReadOutcome, ReadRequest, Response};
+use watch::{PendingResponse, ReadOutcome, ReadRequest, Response};
 
 use crate::checks::history::ReadPoint;
 use crate::disk::Disk;
@@ -186,8 +186,8 @@ impl Machine {
 
     /// The response with the events that its stream reads from the engine; `None` if they are
     /// compacted.
-    pub(crate) fn with_events(&self, lazy: &LazyResponse) -> Result<Option<Response>, Fault> {
-        lazy.load(&self.published().snapshot)
+    pub(crate) fn with_events(&self, pending: &PendingResponse) -> Result<Option<Response>, Fault> {
+        pending.load(&self.published().snapshot)
     }
 
     /// The value of an event's key before the event, for watchers that request it.

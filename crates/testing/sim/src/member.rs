@@ -20,7 +20,7 @@ use node::Lane;
 use raftlog::{Identity, LogReader, Marker, Opened};
 use state::{Command, Common, Completion, Level, Version};
 use units::{Entry, HardState, Index, NodeId, Position, Term, Time};
-use watch::{LazyResponse, ReadRequest, StreamId};
+use watch::{PendingResponse, ReadRequest, StreamId};
 
 use crate::checks::durable::DurableData;
 use crate::checks::history::ReadPoint;
@@ -168,7 +168,7 @@ pub(crate) enum MemberEffect {
     /// Finish the sync of the log, after the time that it takes.
     Sync,
     /// Deliver a response to a client's watch stream.
-    Tell { stream: StreamId, response: LazyResponse },
+    Tell { stream: StreamId, response: PendingResponse },
     /// Carry out an effect of upkeep.
     Upkeep(::upkeep::Effect),
 }

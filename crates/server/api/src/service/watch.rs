@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tonic::Status;
 use units::{Revision, planted};
-use watch::{Create, Filters, WatchId};
+use watch::{Create, Filters, PendingResponse, StreamItem, WatchId};
 
 use self::encode::{Encoding, Limits};
 use self::places::Places;
@@ -202,31 +202,35 @@ impl Watching {
                         None => self.requests = None,
                     }
                 }
-                response = self.changes.next_lazy() => {
-                    let lazy = response.ok_or_else(error::stopped)?;
-                    if lazy.is_receipt {
-                        self.unconfirmed -= REQUESTS_PER_RECEIPT;
-                        continue;
-                    }
-                    if lazy.is_resume_point {
-                        if let Some(status) = self.ending.clone() {
-                            self.end = WhenWoken::new(ready(status).boxed());
-                        }
-                        if lazy.response.revision == Revision(0) {
-                            continue;
-                        }
-                    }
-                    self.places.answered(lazy.response.id, &lazy.response.body);
-                    self.watchers.answered(lazy.response.id, &lazy.response.body);
-                    let sent = Sent::of(&lazy);
-                    if planted!(ApiDropsEvents) && matches!(sent, Sent::Events(2)) {
-                        continue;
-                    }
-                    let header = self.service.header_without_revision();
-                    self.encoding = Some((Encoding::new(lazy, header), sent, Duration::ZERO));
-                }
+                item = self.changes.recv() => match item.ok_or_else(error::stopped)? {
+                    StreamItem::Response(pending) => self.begin_response(pending),
+                    StreamItem::Receipt => self.unconfirmed -= REQUESTS_PER_RECEIPT,
+                    StreamItem::ResumePoint(revision) => self.begin_resume_point(revision),
+                },
                 status = self.end.next(FutureExt::poll_unpin) => self.begin_end(status)?,
             }
+        }
+    }
+
+    fn begin_response(&mut self, pending: PendingResponse) {
+        self.places.answered(pending.response.id, &pending.response.body);
+        self.watchers.answered(pending.response.id, &pending.response.body);
+        let sent = Sent::of(&pending);
+        if planted!(ApiDropsEvents) && matches!(sent, Sent::Events(2)) {
+            return;
+        }
+        let header = self.service.header_without_revision();
+        self.encoding = Some((Encoding::new(pending, header), sent, Duration::ZERO));
+    }
+
+    fn begin_resume_point(&mut self, revision: Option<Revision>) {
+        // A stream that is closing was only waiting for this resume point.
+        if let Some(status) = self.ending.clone() {
+            self.end = WhenWoken::new(ready(status).boxed());
+        }
+        if let Some(revision) = revision {
+            let encoding = Encoding::resume_point(revision, self.service.header_without_revision());
+            self.encoding = Some((encoding, Sent::Progress, Duration::ZERO));
         }
     }
 

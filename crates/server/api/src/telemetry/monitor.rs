@@ -5,7 +5,7 @@ use std::time::Duration;
 use metrics::{Buckets, Counter, Gauge, Histogram, Page};
 use parking_lot::Mutex;
 use tonic::{Code, Status};
-use watch::{Body, LazyResponse};
+use watch::{Body, PendingResponse};
 
 /// What the API counts. Front ends count the calls.
 #[derive(Debug)]
@@ -43,9 +43,9 @@ pub(crate) enum Sent {
 }
 
 impl Sent {
-    pub(crate) fn of(lazy: &LazyResponse) -> Self {
-        match &lazy.response.body {
-            Body::Events(_) => Self::Events(lazy.events().try_into().unwrap_or(u32::MAX)),
+    pub(crate) fn of(pending: &PendingResponse) -> Self {
+        match &pending.response.body {
+            Body::Events(_) => Self::Events(pending.events().try_into().unwrap_or(u32::MAX)),
             Body::Progress => Self::Progress,
             Body::Canceled | Body::Compacted { .. } | Body::Created | Body::Refused(_) => {
                 Self::Control

@@ -8,7 +8,7 @@ use budget::{Grant, Memory, Purpose};
 use mvcc::Changes;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use watch::{Body, LazyResponse, Response, StreamId};
+use watch::{Body, StreamId, StreamItem};
 
 use crate::monitoring::Metrics;
 
@@ -31,7 +31,7 @@ pub(crate) struct Streams {
 
 /// A response in the channel of a stream.
 pub(crate) struct QueuedResponse {
-    pub(crate) lazy: LazyResponse,
+    pub(crate) item: StreamItem,
     /// The memory of its events, if it has some.
     pub(crate) grant: Option<Arc<Grant>>,
 }
@@ -67,15 +67,15 @@ impl Streams {
     }
 
     /// Sends a response to a stream, unless its client has closed it.
-    pub(crate) fn deliver(&self, stream: StreamId, lazy: LazyResponse, metrics: &Metrics) {
+    pub(crate) fn deliver(&self, stream: StreamId, item: StreamItem, metrics: &Metrics) {
         let mut channels = self.channels.lock();
         let Channels { senders, last } = &mut *channels;
         let Some(responses) = senders.get(&stream) else { return };
         // They are counted first, because the client may take the response at once.
-        let events = signed(lazy.events());
+        let events = signed(item.events());
         metrics.events_pending.add(events);
-        let grant = self.charge_events(&lazy.response, last);
-        if responses.send(QueuedResponse { lazy, grant }).is_err() {
+        let grant = self.charge_events(&item, last);
+        if responses.send(QueuedResponse { item, grant }).is_err() {
             metrics.events_pending.add(-events);
         }
     }
@@ -102,19 +102,20 @@ impl Streams {
 
     fn charge_events(
         &self,
-        response: &Response,
+        item: &StreamItem,
         last: &mut (Weak<Changes>, Weak<Grant>),
     ) -> Option<Arc<Grant>> {
-        let Body::Events(delivery) = &response.body else { return None };
+        let StreamItem::Response(pending) = item else { return None };
+        let Body::Events(delivery) = &pending.response.body else { return None };
         let [only] = &delivery.picked[..] else {
-            return Some(Arc::new(self.charge(response.cost())));
+            return Some(Arc::new(self.charge(item.cost())));
         };
         if std::ptr::eq(last.0.as_ptr(), Arc::as_ptr(&only.changes))
             && let Some(shared) = last.1.upgrade()
         {
             return Some(shared);
         }
-        let grant = Arc::new(self.charge(response.cost()));
+        let grant = Arc::new(self.charge(item.cost()));
         *last = (Arc::downgrade(&only.changes), Arc::downgrade(&grant));
         Some(grant)
     }

@@ -6,7 +6,7 @@ use budget::{Grant, Memory};
 use machine_etcd::Request;
 use pipeline::{Queue, StateWork};
 use tokio::sync::mpsc;
-use watch::{Create, Event, LazyResponse, Response, StreamId, WatchId};
+use watch::{Create, Event, LazyResponse, Response, StreamId, StreamItem, WatchId};
 
 use super::Requests;
 use crate::disks::Reads;
@@ -147,13 +147,19 @@ impl WatchStream {
         if self.loading.is_some() {
             return self.loading.take();
         }
+        self.recv().await.map(LazyResponse::from)
+    }
+
+    /// Returns the next item, or `None` if the member has stopped. This is cancel safe.
+    #[doc(hidden)]
+    pub async fn recv(&mut self) -> Option<StreamItem> {
         drop(self.sending.take());
-        let QueuedResponse { lazy, grant } = self.responses.recv().await?;
+        let QueuedResponse { item, grant } = self.responses.recv().await?;
         self.sending = grant;
         self.update_limit();
-        self.note_taken(&lazy);
-        self.report_taken(lazy.response.cost());
-        Some(lazy)
+        self.note_taken(&item);
+        self.report_taken(item.cost());
+        Some(item)
     }
 
     fn report_taken(&mut self, cost: usize) {
@@ -176,8 +182,8 @@ impl WatchStream {
         self.queues.streams.update_limit(tell);
     }
 
-    fn note_taken(&self, response: &LazyResponse) {
-        let events = response.events();
+    fn note_taken(&self, item: &StreamItem) {
+        let events = item.events();
         if events > 0 {
             self.metrics.events_pending.add(-signed(events));
             self.metrics.events.add(events as u64);
@@ -194,7 +200,7 @@ impl Drop for WatchStream {
         self.queues.streams.remove(self.id);
         // Nothing is sent to this stream any more, so these are all events that wait.
         while let Ok(queued) = self.responses.try_recv() {
-            self.metrics.events_pending.add(-signed(queued.lazy.events()));
+            self.metrics.events_pending.add(-signed(queued.item.events()));
         }
         self.queues.post_request(Request::Watch(Event::Close { stream: self.id }));
     }

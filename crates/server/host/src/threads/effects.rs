@@ -250,8 +250,8 @@ impl Context<StopReason> for Effects {
                     self.notify_upkeep(upkeep::Event::CompactionHashed(revision));
                 }
             }
-            MachineEffect::Deliver { stream, response } => {
-                self.queues.streams.deliver(stream, response, &self.metrics);
+            MachineEffect::Deliver { stream, item } => {
+                self.queues.streams.deliver(stream, item, &self.metrics);
             }
             MachineEffect::MergeSoon => self.stores.merge_soon(),
             MachineEffect::Propose { command, by_leader_of } => {

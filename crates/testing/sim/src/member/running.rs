@@ -674,7 +674,10 @@ impl Context<MemberStop> for Running {
                 self.hash_compaction(published, former)?
             }
             MachineEffect::Completed(completions) => self.completed(completions),
-            MachineEffect::Deliver { stream, response } => {
+            MachineEffect::Deliver { stream, item } => {
+                let watch::StreamItem::Response(response) = item else {
+                    unreachable!("simulated clients request no receipts or resume points")
+                };
                 self.request(MemberEffect::Tell { stream, response })
             }
             MachineEffect::Propose { command, by_leader_of } => {

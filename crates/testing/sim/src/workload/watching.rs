@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use units::{NodeId, Revision};
-use watch::{Body, Create, Filters, LazyResponse, Response, StreamId, WatchId};
+use watch::{Body, Create, Filters, PendingResponse, Response, StreamId, WatchId};
 
 use crate::checks::watching::{Source, Watched};
 use crate::checks::{Violation, ensure};
@@ -42,7 +42,7 @@ struct Stream {
     client: usize,
     node: NodeId,
     /// Responses that the client has not read yet.
-    queue: VecDeque<LazyResponse>,
+    queue: VecDeque<PendingResponse>,
     watchers: BTreeMap<WatchId, Watched>,
 }
 
@@ -177,9 +177,9 @@ impl World {
     pub(crate) fn receive_response(
         &mut self,
         id: StreamId,
-        lazy: LazyResponse,
+        pending: PendingResponse,
     ) -> Result<(), Violation> {
-        let response = &lazy.response;
+        let response = &pending.response;
         self.log.add(self.now, || format!("{id:?} receives {response:?}"));
         let Some(stream) = self.streams.of(id) else { return Ok(()) };
         let running = self.members[&stream.node].running.as_ref();
@@ -204,7 +204,7 @@ impl World {
             let watched = stream.watchers.get_mut(&response.id);
             ensure!(watched.is_some(), "no watcher exists for {response:?}");
             let watched = watched.expect("this was just checked");
-            let whole = match running.machine.with_events(&lazy) {
+            let whole = match running.machine.with_events(&pending) {
                 Ok(Some(whole)) => whole,
                 Ok(None) => return Err(Violation(format!("{response:?} is already compacted"))),
                 // The client never receives this response, and continues with a new stream.
@@ -213,7 +213,7 @@ impl World {
             let heard = watched.hear(source, &whole);
             self.checks.by_model(heard)?;
         }
-        stream.queue.push_back(lazy);
+        stream.queue.push_back(pending);
         if stream.queue.len() == 1 {
             self.next_take(id);
         }
@@ -223,10 +223,10 @@ impl World {
     /// A client reads the next response.
     pub(crate) fn take(&mut self, id: StreamId) -> Result<(), Violation> {
         let Some(stream) = self.streams.of(id) else { return Ok(()) };
-        let Some(lazy) = stream.queue.pop_front() else { return Ok(()) };
-        let (node, cost) = (stream.node, lazy.response.cost());
+        let Some(pending) = stream.queue.pop_front() else { return Ok(()) };
+        let (node, cost) = (stream.node, pending.response.cost());
         let more = !stream.queue.is_empty();
-        self.check_previous_values(id, &lazy)?;
+        self.check_previous_values(id, &pending)?;
         if more {
             self.next_take(id);
         }
@@ -237,9 +237,9 @@ impl World {
     fn check_previous_values(
         &mut self,
         id: StreamId,
-        lazy: &LazyResponse,
+        pending: &PendingResponse,
     ) -> Result<(), Violation> {
-        let response = &lazy.response;
+        let response = &pending.response;
         let Some(stream) = self.streams.open.get_mut(&id) else { return Ok(()) };
         let Some(watched) = stream.watchers.get(&response.id).cloned() else { return Ok(()) };
         let node = stream.node;
@@ -252,7 +252,7 @@ impl World {
         }
         self.with_member(node, |running, checks| {
             let Some(Response { body: Body::Events(delivery), .. }) =
-                running.machine.with_events(lazy)?
+                running.machine.with_events(pending)?
             else {
                 return Ok(());
             };

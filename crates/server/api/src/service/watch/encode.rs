@@ -19,7 +19,7 @@ use services::refusal::{self, NO_WATCHER};
 use state::{Fault, Published, Snapshot};
 use tonic::Status;
 use units::Revision;
-use watch::{Body, Delivery, KeyEvent, LazyResponse, Refusal, StoredEvents};
+use watch::{Body, Delivery, KeyEvent, PendingResponse, Refusal, StoredEvents};
 
 /// The tag of `prev_kv` in `mvccpb.Event`: field 3, preceded by its length.
 const PREV_KV: u8 = 0x1a;
@@ -53,8 +53,8 @@ pub(super) type Encoded = Option<(WatchPiece, Option<Encoding>)>;
 type Pending<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
 
 impl Encoding {
-    pub(super) fn new(lazy: LazyResponse, header: ResponseHeader) -> Self {
-        let LazyResponse { response, stored, is_resume_point, .. } = lazy;
+    pub(super) fn new(pending: PendingResponse, header: ResponseHeader) -> Self {
+        let PendingResponse { response, stored } = pending;
         let header = Some(ResponseHeader { revision: response.revision.0, ..header });
         let message = WatchResponse { header, watch_id: response.id.0, ..WatchResponse::default() };
         Self::of(match response.body {
@@ -64,9 +64,6 @@ impl Encoding {
             }
             Body::Created => WatchResponse { created: true, ..message },
             Body::Events(delivery) => return Self { delivery, stored, ..Self::of(message) },
-            Body::Progress if is_resume_point => {
-                WatchResponse { cancel_reason: proto::RESUME_POINT.to_owned(), ..message }
-            }
             Body::Progress => message,
             Body::Refused(refusal) => WatchResponse {
                 watch_id: NO_WATCHER,
@@ -75,6 +72,16 @@ impl Encoding {
                 cancel_reason: reason(refusal).to_owned(),
                 ..message
             },
+        })
+    }
+
+    /// A resume point: a progress response for all watchers, marked by its cancel reason.
+    pub(super) fn resume_point(revision: Revision, header: ResponseHeader) -> Self {
+        Self::of(WatchResponse {
+            header: Some(ResponseHeader { revision: revision.0, ..header }),
+            watch_id: NO_WATCHER,
+            cancel_reason: proto::RESUME_POINT.to_owned(),
+            ..WatchResponse::default()
         })
     }
 

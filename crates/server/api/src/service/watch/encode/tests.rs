@@ -10,7 +10,7 @@ use proto::mvccpb;
 use services::WatchPiece;
 use state::{Command, Machine, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
-use watch::{Body, Delivery, LazyResponse, Refusal, Response, RevisionEvents, WatchId};
+use watch::{Body, Delivery, PendingResponse, Refusal, Response, RevisionEvents, WatchId};
 
 use super::{Encoding, Limits};
 
@@ -42,11 +42,11 @@ fn machine() -> Machine {
     Machine::open(Arc::new(backend), config).expect("memory has no faults")
 }
 
-fn response(body: Body) -> LazyResponse {
+fn response(body: Body) -> PendingResponse {
     Response { id: WatchId(7), revision: Revision(9), body }.into()
 }
 
-fn encoding(response: LazyResponse) -> Encoding {
+fn encoding(response: PendingResponse) -> Encoding {
     let header = ResponseHeader { cluster_id: 1, member_id: 2, revision: 0, raft_term: 3 };
     Encoding::new(response, header)
 }
@@ -58,12 +58,12 @@ fn read(body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
 
 fn read_in(
     published: &Published,
-    lazy: &LazyResponse,
+    pending: &PendingResponse,
     fragment_bytes_max: usize,
 ) -> Vec<WatchResponse> {
     let [whole, in_pieces] = [usize::MAX, 1].map(|piece_bytes| {
         let limits = Limits { fragment_bytes_max, piece_bytes };
-        let (mut messages, mut rest) = (Vec::new(), Some(encoding(lazy.clone())));
+        let (mut messages, mut rest) = (Vec::new(), Some(encoding(pending.clone())));
         while let Some(encoding) = rest {
             let encoded = encoding.piece(limits, published).expect("memory has no faults");
             let (fields, begins);

@@ -10,7 +10,8 @@ use proto::etcdserverpb::{
 use state::{Applied, Budget, Command, Machine};
 use units::{Entry, EntryKind, Revision, Term, Time};
 use watch::{
-    Config, Create, Effect, Event, Filters, Hub, LazyResponse, ReadRequest, StreamId, WatchId,
+    Config, Create, Effect, Event, Filters, Hub, PendingResponse, ReadRequest, StreamId,
+    StreamItem, WatchId,
 };
 
 use super::{Limits, encoding, machine, read_in};
@@ -39,7 +40,7 @@ fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> Applie
 fn deliveries(
     (batch_bytes_max, value_bytes): (NonZeroUsize, usize),
     adapt: fn(ReadRequest) -> ReadRequest,
-) -> (Machine, Hub, Vec<LazyResponse>) {
+) -> (Machine, Hub, Vec<PendingResponse>) {
     let mut machine = machine().with_batch_bytes_max(batch_bytes_max);
     let value = "v".repeat(value_bytes);
     txn(&mut machine, (0..10).map(|number| put(&format!("k{number}"), &value)));
@@ -74,7 +75,9 @@ fn deliveries(
     loop {
         let has_worked = hub.catch_up();
         match hub.poll() {
-            Some(Effect::Deliver { response, .. }) if response.events() > 0 => {
+            Some(Effect::Deliver { item: StreamItem::Response(response), .. })
+                if response.events() > 0 =>
+            {
                 responses.push(response);
             }
             Some(Effect::Read(request)) => {
@@ -95,7 +98,7 @@ fn small_limit(request: ReadRequest) -> ReadRequest {
 #[test]
 fn the_events_of_a_large_revision_take_no_memory_until_they_are_sent() {
     let (machine, _hub, responses) = deliveries((NonZeroUsize::MIN, 500_000), |request| request);
-    let sizes = responses.iter().map(|lazy| (lazy.events(), lazy.response.events()));
+    let sizes = responses.iter().map(|pending| (pending.events(), pending.response.events()));
     assert_eq!(Vec::from_iter(sizes), [(15, 0), (12, 0), (3, 0)]);
     let messages = read_in(machine.published(), &responses[0], usize::MAX);
     assert_eq!((messages.len(), messages[0].events.len()), (1, 15));
@@ -103,8 +106,8 @@ fn the_events_of_a_large_revision_take_no_memory_until_they_are_sent() {
 
 #[test]
 fn stored_events_are_encoded_like_those_in_memory_even_after_a_compaction() {
-    let messages = |machine: &Machine, responses: &[LazyResponse]| {
-        Vec::from_iter(responses.iter().map(|lazy| read_in(machine.published(), lazy, 300)))
+    let messages = |machine: &Machine, responses: &[PendingResponse]| {
+        Vec::from_iter(responses.iter().map(|pending| read_in(machine.published(), pending, 300)))
     };
     let (machine, _hub, responses) = deliveries((NonZeroUsize::MAX, 20), small_limit);
     let expected = messages(&machine, &responses);
