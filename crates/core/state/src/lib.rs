@@ -40,6 +40,7 @@
 
 extern crate alloc;
 
+pub mod admission;
 pub mod check;
 pub mod database;
 pub mod describe;

@@ -1,5 +1,6 @@
 //! Tests of the whole crate, with the in-memory engine.
 
+mod admission;
 mod alarms;
 mod answers;
 mod backups;

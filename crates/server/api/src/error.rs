@@ -6,6 +6,7 @@
 use host::{Handle, TimeoutCause};
 use lifecycle::Obstacle;
 use proto::{ApplyRule, Reason};
+use state::admission::WriteRejection;
 use state::check::InvalidRequest;
 use state::open::Forbidden;
 use state::{Refusal, auth};
@@ -131,6 +132,14 @@ pub(crate) fn member_out_of_reach(url: &Url, schemes: &[Scheme]) -> Status {
     let (bad_urls, reached) = (member_bad_urls(), reached.join(" or "));
     let why = format!("{url}: this cluster needs peer URLs with {reached}");
     Status::new(bad_urls.code(), format!("{} ({why})", bad_urls.message()))
+}
+
+/// The status for a write that was rejected before it was proposed.
+pub(crate) fn of_rejection(rejection: WriteRejection) -> Status {
+    match rejection {
+        WriteRejection::MixedCluster(why) => forbidden(why),
+        WriteRejection::BackendQuota | WriteRejection::DiskLow => no_space(),
+    }
 }
 
 /// The status for a request that an open cluster does not accept.

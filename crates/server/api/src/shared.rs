@@ -6,17 +6,19 @@ pub(crate) mod identify;
 pub(crate) mod logins;
 pub(crate) mod passwords;
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::Either;
-use host::Handle;
+use host::{Handle, WriteError};
 use lifecycle::{Condition, Need, Obstacle};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
 use services::Caller;
-use state::{Command, Fault, Published, Quota, Refusal, Verdict};
+use state::admission::{ProposedWrite, WriteRejection, admit};
+use state::{Command, Fault, Published, Refusal, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -42,8 +44,6 @@ pub struct Options {
     pub txn_ops_max: usize,
     /// Bytes of one command: `--max-request-bytes`.
     pub request_bytes_max: usize,
-    /// The quota of stored bytes. Above it, requests that take space are refused.
-    pub quota: Quota,
     /// The election timeout. Streams check for a leader this often.
     pub election_timeout: Duration,
     /// Reads that take longer are logged: `--warning-apply-duration`, because etcd counts reads as
@@ -186,30 +186,33 @@ impl Shared {
         &self,
         command: Command,
     ) -> impl Future<Output = Result<Verdict, Status>> + Send {
-        let cost = state::cost(&command);
-        // Commands that are not applied yet are not counted here. The state machine checks the
-        // quota exactly.
-        let (fits, forbidden) = self.handle.peek(|state| {
-            let quota = self.options.quota.or_shared(state.registry());
-            (quota.allows(state.size(), cost), state.forbids(&command))
-        });
-        if forbidden.is_none() && fits {
-            // An `async` block would have room for the proposal's future twice.
-            return Either::Left(self.handle.execute(command).map(move |verdict| match verdict {
-                Ok(Verdict::OverQuota(quota)) => Err(self.tenants.refuse_write(&quota)),
-                Ok(verdict) => Ok(verdict),
-                Err(why) => Err(error::of_write(&self.handle, why)),
-            }));
-        }
-        let forbidden = forbidden.map(error::forbidden);
-        // Boxed, because it happens seldom and its future is large.
-        Either::Right(Box::pin(async move {
-            if let Some(status) = forbidden {
-                return Err(status);
+        // An `async` block would store the proposal's future twice.
+        self.handle.write(command).then(move |written| match written {
+            Ok(Verdict::OverQuota(quota)) => {
+                Either::Left(ready(Err(self.tenants.refuse_write(&quota))))
             }
-            self.raise_no_space().await;
-            Err(error::no_space())
-        }))
+            Ok(verdict) => Either::Left(ready(Ok(verdict))),
+            // Boxed, because it happens seldom and its future is large.
+            Err(error) => Either::Right(Box::pin(async move { Err(self.fail_write(error).await) })),
+        })
+    }
+
+    /// Returns the status for a failed write, after raising the NOSPACE alarm if it is due.
+    async fn fail_write(&self, error: WriteError) -> Status {
+        match error {
+            WriteError::Rejected(rejection) => {
+                if rejection == WriteRejection::BackendQuota {
+                    self.raise_no_space().await;
+                }
+                error::of_rejection(rejection)
+            }
+            WriteError::Failed(error) => error::of_write(&self.handle, error),
+        }
+    }
+
+    /// Checks a write without proposing it, for a call whose other checks come after this one.
+    pub(crate) fn check_admission(&self, write: ProposedWrite<'_>) -> Result<(), Status> {
+        self.handle.peek(|state| admit(state, write)).map_err(error::of_rejection)
     }
 
     /// Raises an alarm, so that all members know that this one is full. The client gets its refusal

@@ -1,7 +1,32 @@
 //! Why a request failed, and why a member has stopped.
 
 pub use lifecycle::StopReason;
+use state::Refusal;
+use state::admission::WriteRejection;
 pub use upkeep::{RequestError as Error, TimeoutCause};
+
+/// Why a write failed. Unlike the released [`Error`], this keeps the reason for a rejection.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WriteError {
+    /// The write was not proposed.
+    #[error(transparent)]
+    Rejected(#[from] WriteRejection),
+    /// The write failed for another reason, or its outcome is unknown.
+    #[error(transparent)]
+    Failed(#[from] Error),
+}
+
+impl From<WriteError> for Error {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Rejected(WriteRejection::MixedCluster(_)) => Self::NotCapable,
+            WriteError::Rejected(WriteRejection::BackendQuota | WriteRejection::DiskLow) => {
+                Self::Refused(Refusal::NoSpace)
+            }
+            WriteError::Failed(error) => error,
+        }
+    }
+}
 
 /// The reason to stop after an operation on a file has failed.
 pub(crate) fn io_failure(doing: &str, error: &std::io::Error) -> StopReason {

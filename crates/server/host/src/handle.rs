@@ -13,8 +13,8 @@ use proto::upgradepb::StatusResponse;
 use raftlog::Identity;
 use state::open::ClusterTransition;
 use state::{
-    Command, Fault, MemberChange, Members, Operation, Outcome, Published, TimeToLive, Verdict,
-    Version,
+    Command, Fault, MemberChange, Members, Operation, Outcome, Published, Quota, TimeToLive,
+    Verdict, Version,
 };
 use tokio::sync::watch;
 use units::{LeaseId, NodeId, Revision};
@@ -23,6 +23,7 @@ use upkeep::{Event, Incident, Introduction, RepairError, UpgradeAction, is_publi
 use crate::compat::{Ending, Unrepaired};
 use crate::config::Config;
 use crate::disks::{Defragmented, KeyspaceHash, Pace};
+use crate::error::WriteError;
 use crate::error::{Error, StopReason};
 use crate::latest::LeaderStatus;
 use crate::monitoring::Metrics;
@@ -213,10 +214,27 @@ impl Handle {
     /// When the request is refused, or when its outcome is unknown.
     #[inline]
     pub fn execute(&self, command: Command) -> impl Future<Output = Result<Verdict, Error>> + Send {
-        let is_urgent = matches!(Operation::of(&command), Operation::Revoke(_))
-            && self.config().urgent_revocations;
-        let urgency = if is_urgent { Urgency::Urgent } else { Urgency::Ordinary };
+        let urgency = self.urgency(&command);
         self.0.requests.propose(command, urgency, Proposer::AnyLeader)
+    }
+
+    /// Like [`execute`](Self::execute), for a client's command: also rejects it if it would exceed
+    /// the backend quota, and returns the reason for a rejection.
+    #[doc(hidden)]
+    #[inline]
+    pub fn write(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<Verdict, WriteError>> + Send {
+        let quota = Quota { bytes_max: self.config().state.quota_bytes };
+        let urgency = self.urgency(&command);
+        self.0.requests.write(command, urgency, Proposer::AnyLeader, Some(quota))
+    }
+
+    fn urgency(&self, command: &Command) -> Urgency {
+        let is_urgent = matches!(Operation::of(command), Operation::Revoke(_))
+            && self.config().urgent_revocations;
+        if is_urgent { Urgency::Urgent } else { Urgency::Ordinary }
     }
 
     /// Proposes a change of members if it is safe, and waits until it is applied.

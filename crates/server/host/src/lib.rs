@@ -94,7 +94,7 @@ pub use disks::{
     AwaitedCompaction, Defragmented, KeyspaceHash, OpenEngine, OpenJournal, Pace, SYNC_GAP_MAX,
     Scratch, SnapshotChunk, join_parallel, send_snapshot_file,
 };
-pub use error::{Error, StopReason, TimeoutCause};
+pub use error::{Error, StopReason, TimeoutCause, WriteError};
 pub use handle::Handle;
 pub use inbox::Inbox;
 pub use latest::LeaderStatus;

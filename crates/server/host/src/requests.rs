@@ -25,11 +25,14 @@ use node::{Event, Ticket, Urgency};
 use pipeline::OrderWork as Work;
 use prost::Message;
 use scheduler::Signal;
+use state::admission::{self, AvailableSpace, ProposedWrite, WriteRejection};
 use state::{
-    Command, CommandKind, Level, MemberChange, Members, Refusal, Verdict, cost, encode, needed_by,
+    Command, CommandKind, Level, MemberChange, Members, Published, Quota, Verdict, encode,
+    needed_by,
 };
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use tracing::debug;
 use units::Term;
 
 pub(crate) use self::answers::Answers;
@@ -42,7 +45,7 @@ pub(crate) use self::registration::Registration;
 pub use self::watches::WatchStream;
 use crate::config::Config;
 use crate::disks::space::FreeSpace;
-use crate::error::{Error, TimeoutCause};
+use crate::error::{Error, TimeoutCause, WriteError};
 use crate::latest::Latest;
 use crate::monitoring::Metrics;
 use crate::peers::Peers;
@@ -91,34 +94,58 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// Proposes a command, and waits until it is applied. Nearly every command is encoded before
-    /// this returns. The future then does not contain it, because commands are large, and every
-    /// future that awaits this one would have to contain it as well. Only while the cluster's level
-    /// is low is the command kept, in a box.
-    #[inline]
+    /// Proposes a command for this member itself, and waits until it is applied.
     pub(crate) fn propose(
+        &self,
+        command: Command,
+        urgency: Urgency,
+        proposer: Proposer,
+    ) -> impl Future<Output = Result<Verdict, Error>> + Send {
+        let written = self.write(command, urgency, proposer, None);
+        async move {
+            written.await.map_err(|error| {
+                if let WriteError::Rejected(WriteRejection::MixedCluster(forbidden)) = &error {
+                    debug!("error" = %forbidden, "rejecting a command");
+                }
+                error.into()
+            })
+        }
+    }
+
+    /// Admits and proposes a command, and waits until it is applied.
+    ///
+    /// Normally the command is encoded before this returns. A `Command` is large, and would
+    /// otherwise enlarge every future that awaits this one. Only if the cluster's command level is
+    /// too low does the future keep the command, in a box, while it waits for that level.
+    #[inline]
+    pub(crate) fn write(
         &self,
         mut command: Command,
         urgency: Urgency,
         proposer: Proposer,
-    ) -> impl Future<Output = Result<Verdict, Error>> + Send {
+        quota: Option<Quota>,
+    ) -> impl Future<Output = Result<Verdict, WriteError>> + Send {
         let (needed, kind) = (needed_by(&command), CommandKind::of(&command));
-        let is_early = needed.max(Level::IMPORTED) > self.latest.peek(|state| state.level);
-        let proposal = if is_early {
-            Err(Box::new(command))
-        } else {
-            Ok(self.proposal(&mut command, urgency, proposer, encode))
+        let admitted = self.latest.peek(|state| {
+            let has_level = needed.max(Level::IMPORTED) <= state.level;
+            has_level.then(|| self.admit(state, &command, quota))
+        });
+        let proposal = match admitted {
+            Some(Ok(())) => {
+                Ok(self.proposal(&mut command, urgency, proposer, encode).map_err(WriteError::from))
+            }
+            Some(Err(rejection)) => Ok(Err(rejection.into())),
+            None => Err(Box::new(command)),
         };
         async move {
             let proposal = match proposal {
                 Ok(proposal) => proposal,
                 Err(mut command) => {
                     // Boxed, because it happens seldom and would enlarge this future.
-                    Box::pin(self.admit(&command)).await?;
+                    Box::pin(self.admit_at_low_level(&command, quota)).await?;
                     let published = self.latest.published();
-                    self.proposal(&mut command, urgency, proposer, |command| {
-                        published.encode(command)
-                    })
+                    let encode = |command: &Command| published.encode(command);
+                    Ok(self.proposal(&mut command, urgency, proposer, encode)?)
                 }
             };
             let (ticket, event) = proposal?;
@@ -131,23 +158,39 @@ impl Requests {
                 Ok(_) => self.effects.stores.pace.report(Signal::Proposal, began, took),
                 Err(_) => self.effects.stores.pace.note_request(),
             }
-            outcome
+            Ok(outcome?)
         }
     }
 
-    /// Decides whether a command may be proposed while the cluster's level is low. An open cluster
-    /// has the lowest level, so all its commands pass here.
-    async fn admit(&self, command: &Command) -> Result<(), Error> {
-        let needs_check = || self.latest.cluster_policy().checks_proposals;
-        if !needs_check() {
+    #[inline]
+    fn admit(
+        &self,
+        state: &Published,
+        command: &Command,
+        quota: Option<Quota>,
+    ) -> Result<(), WriteRejection> {
+        let space = AvailableSpace { quota, is_disk_low: !self.free_space.is_ample() };
+        admission::admit(state, ProposedWrite::Command(command, space))
+    }
+
+    /// Waits for the command level that a command needs, and then admits it. A mixed cluster stays
+    /// at the lowest level, so all its commands come here, and are checked instead of waiting.
+    async fn admit_at_low_level(
+        &self,
+        command: &Command,
+        quota: Option<Quota>,
+    ) -> Result<(), WriteError> {
+        let is_mixed = || self.latest.cluster_policy().checks_proposals;
+        if !is_mixed() {
             self.reach_level(command).await?;
         }
-        // The cluster may have been opened during the wait.
-        if !needs_check() {
-            return Ok(());
+        self.latest.peek(|state| self.admit(state, command, quota))?;
+        // The cluster may have been reopened for etcd during the wait.
+        if is_mixed() {
+            let linearize = self.linearize(self.config.request_timeout);
+            open::precheck(command, &self.latest, &self.shutdown, linearize).await?;
         }
-        let linearize = self.linearize(self.config.request_timeout);
-        open::admit(command, &self.latest, &self.shutdown, linearize).await
+        Ok(())
     }
 
     /// Waits until the cluster has reached the level that a command needs. In a new cluster, that
@@ -174,10 +217,6 @@ impl Requests {
         proposer: Proposer,
         encode: impl FnOnce(&Command) -> Bytes,
     ) -> Result<(Ticket, Event), Error> {
-        // Deletions cost nothing, so clients can free space although it is low.
-        if cost(command) > 0 && !self.free_space.is_ample() {
-            return Err(Error::Refused(Refusal::NoSpace));
-        }
         let ticket = Ticket(self.ids.draw());
         // The applied command returns this id, and `Effect::Completed` finds the waiting request by
         // it.

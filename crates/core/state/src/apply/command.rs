@@ -86,11 +86,7 @@ impl Work<'_> {
         {
             return Ok(Err(refusal));
         }
-        let quota = Quota { bytes_max: self.config.quota_bytes }.or_shared(&self.registry);
-        // The size is read before the command runs, because `cost` estimates what the command adds
-        // to it.
-        let size = quota::size(self.group.store(), self.lessor.count(), self.v2);
-        let fits = quota.allows(size, cost(command));
+        let fits = self.fits_quota(cost(command));
         // The quota may differ between members, so it must not decide whether the command runs.
         let result = self.run(command, operation)?;
         // This also ends a refused command. It has changed nothing, so it makes no revision.
@@ -100,6 +96,13 @@ impl Work<'_> {
             return Ok(Err(Refusal::NoSpace));
         }
         Ok(result)
+    }
+
+    /// Whether this member's quota has space for a command of this cost. Call this before the
+    /// command runs, because the cost estimates what the command adds to the current size.
+    pub(crate) fn fits_quota(&self, cost: u64) -> bool {
+        let quota = Quota { bytes_max: self.config.quota_bytes }.or_shared(&self.registry);
+        quota.allows(quota::size(self.group.store(), self.lessor.count(), self.v2), cost)
     }
 
     /// Executes a command that has passed the checks of [`chain`](Self::chain).

@@ -9,7 +9,7 @@ use crate::Command;
 use crate::apply::work::Work;
 use crate::codec::operation::{V2Write, v2_command};
 use crate::queries::answer::Answering;
-use crate::records::quota::{self, Quota};
+use crate::records::quota;
 use crate::refusal::Refusal;
 use crate::v2::check_user;
 use crate::verdict::Verdict;
@@ -38,10 +38,7 @@ impl Work<'_> {
         {
             return Ok(Err(refusal));
         }
-        let size = quota::size(self.group.store(), self.lessor.count(), self.v2);
-        let fits = Quota { bytes_max: self.config.quota_bytes }
-            .or_shared(&self.registry)
-            .allows(size, cost);
+        let fits = self.fits_quota(cost);
         let answer = match self.write_v2(&request)? {
             Ok(_) if !fits => {
                 self.exceeded = true;

@@ -10,6 +10,7 @@ use proto::etcdserverpb::{
     MemberUpdateRequest, MemberUpdateResponse,
 };
 use services::Caller;
+use state::admission::ProposedWrite;
 use state::{MemberChange, Members};
 use tonic::Status;
 use units::NodeId;
@@ -148,9 +149,7 @@ impl Cluster {
     }
 
     async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Status> {
-        if let Some(why) = self.shared.handle.published().forbids_change(&change) {
-            return Err(error::forbidden(why));
-        }
+        self.shared.check_admission(ProposedWrite::MemberChange(&change))?;
         if let MemberChange::Add(state::Member { peer_urls, .. })
         | MemberChange::Update { peer_urls, .. } = &change
         {

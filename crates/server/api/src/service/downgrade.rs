@@ -2,6 +2,7 @@
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use state::admission::{AvailableSpace, ProposedWrite};
 use state::{Version, downgrade_to};
 use tonic::Status;
 use tracing::warn;
@@ -47,9 +48,9 @@ impl Downgrades {
 
     /// Checks that the cluster can be downgraded to this version. Returns the cluster's version.
     async fn validate_downgrade(&self, text: &str) -> Result<Version, Status> {
-        if let Some(why) = self.shared.handle.published().forbids(&downgrade_to(None)) {
-            return Err(error::forbidden(why));
-        }
+        let downgrade = downgrade_to(None);
+        self.shared
+            .check_admission(ProposedWrite::Command(&downgrade, AvailableSpace::UNLIMITED))?;
         let asked = major_and_minor(text).ok_or_else(error::wrong_downgrade_format)?;
         let (current, target) = self.versions().await?;
         if current.previous().map(|to| (to.major.into(), to.minor.into())) != Some(asked) {

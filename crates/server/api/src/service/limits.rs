@@ -1,5 +1,6 @@
 //! `etcdd.limits.v1.Limits`: lists and changes the limits for tenants.
 
+use host::WriteError;
 use proto::limits::{LIMITS_MAX, LimitChange, NAME_BYTES_MAX};
 use proto::limitspb::{ChangeRequest, LimitsResponse, ListRequest};
 use services::Caller;
@@ -58,10 +59,12 @@ impl Limits {
         }
         let header = self.shared.identify(caller).await?.header();
         let command = Command { header, ..state::change_limits(&change) };
-        if let Some(why) = self.shared.handle.peek(|state| state.forbids(&command)) {
-            return Err(error::forbidden(why));
-        }
-        self.shared.handle.execute(command).await.map(drop).map_err(|why| match why {
+        let failure = match self.shared.handle.write(command).await {
+            Ok(_) => return Ok(()),
+            Err(WriteError::Rejected(rejection)) => return Err(error::of_rejection(rejection)),
+            Err(WriteError::Failed(failure)) => failure,
+        };
+        Err(match failure {
             host::Error::NotCapable => error::limits_need_upgrade(),
             // The usual status of this refusal would tell the client that this member is too old.
             host::Error::Refused(Refusal::Unsupported) => error::changed_meanwhile(),

@@ -71,10 +71,11 @@ impl Maintenance {
                 .map_or_else(String::new, |version| version.to_string()),
             db_size_quota: self
                 .shared
-                .options
-                .quota
+                .handle
+                .config()
+                .state
                 .or_shared(published.registry())
-                .bytes_max
+                .quota_bytes
                 .map_or(0, bytes),
             downgrade_info: Some(DowngradeInfo {
                 enabled: published.downgrade.is_some(),

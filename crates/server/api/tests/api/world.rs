@@ -32,7 +32,7 @@ use proto::v3lockpb::lock_client::LockClient;
 use raft::Raft;
 use raftlog::Identity;
 use raftlog::memory::Disk;
-use state::{Member, Published, Quota};
+use state::{Member, Published};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::watch;
@@ -139,7 +139,6 @@ impl World {
         let options = Options {
             txn_ops_max: TXN_OPS_MAX,
             request_bytes_max: REQUEST_BYTES_MAX,
-            quota: Quota { bytes_max: quota_bytes },
             election_timeout: ELECTION_TIMEOUT,
             slow_read: Duration::from_millis(100),
             peer_schemes: &[Scheme::Http, Scheme::Https],

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lifecycle::changes::ChangeRules;
+use state::admission::{ProposedWrite, admit};
 use state::{Level, Member, MemberChange, Members, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -37,8 +38,9 @@ pub(crate) struct MemberChanges {
 impl MemberChanges {
     /// Proposes a change of members if it is safe, and waits until it is applied.
     pub(crate) async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
-        if let Some(forbidden) = self.latest.peek(|state| state.forbids_change(&change)) {
-            warn!("error" = %forbidden, "rejecting a change of members");
+        let write = ProposedWrite::MemberChange(&change);
+        if let Err(rejection) = self.latest.peek(|state| admit(state, write)) {
+            warn!("error" = %rejection, "rejecting a change of members");
             return Err(Error::NotCapable);
         }
         let _adding = match &change {

@@ -6,7 +6,6 @@
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
 use state::{Command, Operation};
-use tracing::debug;
 
 use crate::error::Error;
 use crate::latest::Latest;
@@ -14,21 +13,13 @@ use crate::shutdown::Shutdown;
 
 /// Decides whether all members would apply the command alike. `linearize` is awaited only if the
 /// decision needs the newest state.
-pub(super) async fn admit(
+pub(super) async fn precheck(
     command: &Command,
     latest: &Latest,
     shutdown: &Shutdown,
     linearize: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
-    let published = latest.published();
-    if let Some(forbidden) = published.forbids(command) {
-        debug!("error" = %forbidden, "rejecting a command");
-        return Err(Error::NotCapable);
-    }
-    let needs_precheck = published.needs_precheck(command);
-    // Its view would keep old files of the engine open during the wait.
-    drop(published);
-    if !needs_precheck {
+    if !latest.peek(|state| state.needs_precheck(command)) {
         return Ok(());
     }
     let precheck = || latest.published().precheck(command).map_err(|fault| shutdown.fail(fault));

@@ -94,7 +94,6 @@ fn api_options(Plan { config, chosen, .. }: &Plan) -> api::Options {
     api::Options {
         txn_ops_max: config.txn_ops_max,
         request_bytes_max: config.request_bytes_max,
-        quota: state::Quota { bytes_max: config.quota_bytes },
         election_timeout: config.election_timeout,
         slow_read: config.warning_apply_duration,
         peer_schemes: chosen.transport.schemes(),

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use state::admission::{AvailableSpace, ProposedWrite, admit};
 use state::open::{ClusterTransition, transition};
 use state::read::hash_kv;
 use state::{Command, Published};
@@ -82,7 +83,9 @@ impl World {
     /// Whether a member proposes this command for a client.
     pub(crate) fn may_propose(&self, id: NodeId, command: &Command) -> bool {
         match self.published_at(id).filter(|state| state.open_version().is_some()) {
-            Some(open) => open.forbids(command).is_none(),
+            Some(open) => {
+                admit(&open, ProposedWrite::Command(command, AvailableSpace::UNLIMITED)).is_ok()
+            }
             None => state::needed_by(command) <= self.level_at(id),
         }
     }
