@@ -60,6 +60,7 @@ impl Chain {
     /// The common name if etcdd accepts the chain, or the reason why it does not.
     pub fn verify(&self) -> Result<String, String> {
         tls::fuzzing::verify(&self.sent, &self.trusted, &self.host, NOW)
+            .map_err(|error| error.to_string())
     }
 }
 

@@ -202,7 +202,7 @@ pub(crate) fn check_manifest(input: &[u8]) -> bool {
         backup::fuzzing::decode(input).or_else(|_| serde_json::from_slice::<Manifest>(input));
     let Ok(manifest) = read else { return false };
     let again = backup::fuzzing::decode(&backup::fuzzing::encode(&manifest));
-    assert_eq!(again.map(|again| again.to_json()), Ok(manifest.to_json()));
+    assert_eq!(again.map(|again| again.to_json()).ok(), Some(manifest.to_json()));
     true
 }
 

@@ -16,6 +16,7 @@ mod profiles;
 mod purity;
 mod sizes;
 mod source;
+mod string_errors;
 mod suites;
 mod unsafety;
 mod vague;
@@ -32,7 +33,7 @@ use crate::build::usage;
 pub(crate) const DOES: &str = "check layers, circles, purity, sizes, words, links, manifests, \
     suites, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 14] = [
+const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 15] = [
     circles::check,
     crate_roots::check,
     default_members::check,
@@ -43,6 +44,7 @@ const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 14] = [
     profiles::check,
     purity::check,
     sizes::check,
+    string_errors::check,
     suites::check,
     unsafety::check,
     vague::check,

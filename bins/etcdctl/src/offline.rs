@@ -156,8 +156,8 @@ fn open_with(
     Ok(open()?.with_timeout(None))
 }
 
-pub(crate) fn has_hash(file: &Path, hash: u32) -> Result<bool, String> {
-    files::has_hash(file, hash).map_err(|error| error.to_string())
+pub(crate) fn has_hash(file: &Path, hash: u32) -> Result<bool, Box<dyn std::error::Error>> {
+    Ok(files::has_hash(file, hash)?)
 }
 
 /// Adds the reason to the failure of a command that has rejected one of these flags.

@@ -101,14 +101,15 @@ fn backups(call: &Call) -> Result<Backups, Failure> {
         Ok(newest) => Backups::new(target.to_owned(), Ok(newest.time.into()))
             .of_cluster(newest.cluster_id())
             .of_timeline(newest.timeline()),
-        Err(error) => Backups::new(target.to_owned(), Err(error.to_string())),
+        Err(error) => Backups::new(target.to_owned(), Err(tools::QueryError::other(error))),
     };
     let overview = call.wait(backup::overview(&store))?.map_err(|error| error.to_string());
     let newest = overview.iter().flat_map(backup::Overview::newest);
     backups.revision = newest.clone().map(|newest| newest.revision).fold(0, i64::max);
     let encryption = newest.flat_map(|newest| backup::encryption_flags(newest.recipients()));
     backups.save_flags = encryption.chain(given_s3_flags(call)).collect();
-    backups.problem = overview.map(|overview| problem(call, target, &overview));
+    backups.problem =
+        overview.map(|overview| problem(call, target, &overview)).map_err(tools::QueryError::other);
     Ok(backups)
 }
 

@@ -116,7 +116,7 @@ fn status(call: &Call) -> Result<(), Failure> {
     let progress = outcome(call, migrate::status(&call.client()?, &options))?;
     if progress.members.iter().all(|member| member.hash.is_err()) {
         let why = progress.members.iter().find_map(|member| member.hash.clone().err());
-        let why = why.unwrap_or_default();
+        let why = why.map(|why| why.to_string()).unwrap_or_default();
         return Err(Failure::new(Exit::Error, format!("no member has given a hash: {why}")));
     }
     let text = if format == Format::Json { as_json(&progress) } else { as_text(&progress) };

@@ -26,7 +26,9 @@ pub(super) fn is_requested(site: &Site<'_>) -> bool {
 
 pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     let (directory, credential) = (&site.directory, site.credential(None)?);
-    if lineage::is_force_repeated(&site.data_dir, directory.file(USED).exists())? {
+    if lineage::is_force_repeated(&site.data_dir, directory.file(USED).exists())
+        .map_err(|error| error.to_string())?
+    {
         eprintln!(
             "Warning: ignoring --{FLAG}, because the previous command had it too; to force again, \
              delete {}",
@@ -77,7 +79,7 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     if runs_member {
         directory.set(USED, Some(FLAG))?;
     }
-    pilot.finish_force()?;
+    pilot.finish_force().map_err(|error| error.to_string())?;
     if member.handle().published().timeline().is_unknown() {
         eprintln!(
             "Warning: this data is from before `etcdctl upgrade finish`, so other machines with \

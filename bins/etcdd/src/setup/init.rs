@@ -108,10 +108,8 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
     overrides.retain(|name, value| {
         name == "backup-target" && !value.is_empty() && !site.given.contains_key(name)
     });
-    let config = site
-        .loader
-        .config(&site.member_flags(&credential, &shared)?)?
-        .with_live_settings(&overrides)?;
+    let config = site.loader.config(&site.member_flags(&credential, &shared)?)?;
+    let config = config.with_live_settings(&overrides).map_err(|error| error.to_string())?;
     let source = restore::examine_backups(site, &config, &target).await?;
     let keyring = choose_authorities(site, source.as_ref()).await?;
     // A machine that was removed can restore, but its former certificates stay revoked.

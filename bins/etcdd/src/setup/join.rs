@@ -58,7 +58,9 @@ pub(super) async fn run(site: &Site<'_>) -> Result<(), String> {
             Authority::fingerprint(peers).is_ok_and(|it| it == token.authority)
         };
         if has_missed_rotation || directory.ca_state()?.trusted().any(names) {
-            lineage::check_same(directory, &site.data_dir, &token.peers).await?;
+            lineage::check_same(directory, &site.data_dir, &token.peers)
+                .await
+                .map_err(|error| error.to_string())?;
             let moved = moved_credential(site)?;
             // It may have missed only the last steps of a rotation, or of undoing one.
             let is_behind =
@@ -140,7 +142,12 @@ async fn enroll(site: &Site<'_>, token: &Token, deadline: Instant) -> Result<(),
         eprintln!("Warning: a value from `etcdctl config set` overrides --{name}");
     }
     // The cluster may need this member while the target is down.
-    if let Err(why) = launch::check_target(site, &config.with_live_settings(&settings)?).await {
+    if let Err(why) = launch::check_target(
+        site,
+        &config.with_live_settings(&settings).map_err(|error| error.to_string())?,
+    )
+    .await
+    {
         eprintln!("Warning: {why}");
     }
     // The first certificates lack the SANs that the machine has just inherited.

@@ -50,11 +50,9 @@ pub(super) async fn examine_backups(
     target: &str,
 ) -> Result<Option<Source>, String> {
     let is_snapshot = backups::is_snapshot(target);
-    let config = match is_snapshot {
-        true => &config.with_live_settings(&[("backup-target".into(), target.into())].into())?,
-        false => config,
-    };
-    let Some(mut config) = config.cluster.autopilot.backups.clone() else {
+    let overrides = is_snapshot.then(|| ("backup-target".into(), target.into())).into_iter();
+    let config = config.with_live_settings(&overrides.collect()).map_err(|why| why.to_string())?;
+    let Some(mut config) = config.cluster.autopilot.backups else {
         return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
     };
     let unusable = |why| format!("{why}; to use another target, add `-- --backup-target=TARGET`");
@@ -78,9 +76,9 @@ pub(super) async fn examine_backups(
     let identity_file = Some(site.flags.string("identity-file")).filter(|path| !path.is_empty());
     (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
     config.saves = false;
-    let store = backups::open_to_restore(&config)?;
+    let store = backups::open_to_restore(&config).map_err(|error| error.to_string())?;
     let mut restore = requested_restore(site);
-    let point = backups::restore_point(&restore)?;
+    let point = backups::restore_point(&restore).map_err(|error| error.to_string())?;
     let selection = backup::select(&store, point).await?;
     let (backup, revision) = (selection.backup.clone(), selection.revision);
     // The source's cluster may add a backup meanwhile, and a relative time moves on.
@@ -205,7 +203,7 @@ pub(super) async fn reserve(
     let Some(target) = &config.cluster.autopilot.backups else {
         return say("This cluster saves no backups until you set backup-target.");
     };
-    let store = backups::open(target)?;
+    let store = backups::open(target).map_err(|error| error.to_string())?;
     let reserve = async {
         let in_target =
             if source.is_snapshot { backup::newest_readable(&store).await? } else { None };

@@ -256,7 +256,7 @@ impl<'a> Site<'a> {
             .extend(shared.clone().into_iter().filter(|(name, it)| config::is_inherited(name, it)));
         flags.extend(self.loader.stored()?);
         flags.extend(self.given_over(&flags));
-        config::check_retention(&self.given)?;
+        config::check_retention(&self.given).map_err(|error| error.to_string())?;
         Ok(flags)
     }
 }

@@ -17,6 +17,7 @@ use services::Status;
 use tools::inspect::{Measure, Monitor, TopError, TopOptions};
 
 use crate::json::{CallError, encode};
+use crate::source::UnreachableMember;
 use crate::source::{Login, SourceKind};
 
 /// The longest period of `top`. The browser waits for its end.
@@ -183,12 +184,12 @@ async fn reach(
     login: &Login,
     list: &MemberListResponse,
     member: &Member,
-) -> Result<Client, String> {
+) -> Result<Client, UnreachableMember> {
     let has_listed = list.header.as_ref().is_some_and(|header| header.member_id == member.id);
     if has_listed && matches!(login.source.kind, SourceKind::Member(..)) {
         return Ok(login.client.clone());
     }
-    let mut why = "the member has not started".to_owned();
+    let mut why = UnreachableMember::NotStarted;
     for url in &member.client_urls {
         let client = match login.client_at(url) {
             Ok(client) => client,
@@ -201,11 +202,11 @@ async fn reach(
         match status {
             // A URL such as `http://localhost:2379` can lead to another member.
             Ok(status) if status.header.unwrap_or_default().member_id != member.id => {
-                why = format!("another member answers at {url}");
+                why = UnreachableMember::OtherMember { url: url.clone() };
             }
             // A refusal is an answer, too. The call itself reports it.
             Ok(_) | Err(Error::Refused { code: Code::PermissionDenied, .. }) => return Ok(client),
-            Err(error) => CallError::from(error).0.message().clone_into(&mut why),
+            Err(error) => why = UnreachableMember::Status(CallError::from(error).0),
         }
     }
     Err(why)

@@ -52,7 +52,7 @@ fn access(login: &Login) -> Result<Access, CallError> {
         access = access.with_own_metrics(move || page());
     }
     let login = login.clone();
-    Ok(access.with_connect(move |url| login.client_at(url)))
+    Ok(access.with_connect(move |url| login.client_at(url).map_err(tools::QueryError::other)))
 }
 
 fn member(member: &Member) -> Value {

@@ -13,12 +13,25 @@ use tokio::runtime::Handle;
 /// of removed members can exceed it.
 const CONNECTIONS_MAX: usize = 32;
 
-/// Why a member's console cannot ask the other members.
-const NO_CERTIFICATE: &str = "the members require client certificates, and a member's console has \
-                              none; use etcdctl console";
-
-/// Why a token that has arrived with TLS is not sent to a client URL without it.
-const NO_TLS: &str = "this URL has no TLS, so the console does not send your token to it";
+/// Why the console cannot connect to a member of the cluster.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UnreachableMember {
+    #[error(
+        "the members require client certificates, and a member's console has none; use etcdctl \
+         console"
+    )]
+    NoCertificate,
+    #[error("this URL has no TLS, so the console does not send your token to it")]
+    NoTls,
+    #[error("the member has not started")]
+    NotStarted,
+    #[error("another member answers at {url}")]
+    OtherMember { url: String },
+    #[error(transparent)]
+    Client(#[from] Error),
+    #[error("{}", .0.message())]
+    Status(services::Status),
+}
 
 type MetricsPage = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
 
@@ -105,7 +118,7 @@ impl Source {
         }
     }
 
-    fn client_at(&self, url: &str) -> Result<Client, String> {
+    fn client_at(&self, url: &str) -> Result<Client, UnreachableMember> {
         let mut members = self.members.lock();
         if let Some(client) = members.get(url) {
             return Ok(client.clone());
@@ -114,13 +127,13 @@ impl Source {
         let is_secure = url.starts_with("https://") || url.starts_with("unixs://");
         let client = match self.kind {
             SourceKind::Member(_, ClientCertificates::Required) if is_secure => {
-                return Err(NO_CERTIFICATE.to_owned());
+                return Err(UnreachableMember::NoCertificate);
             }
             // The member's own certificate would give the caller the rights of its common name.
             SourceKind::Member(..) => Client::new(Options::new([url])),
             SourceKind::Cluster(_) | SourceKind::File => self.client.separate(vec![url.to_owned()]),
         };
-        let client = client.map_err(|error| error.to_string())?;
+        let client = client?;
         if members.len() == CONNECTIONS_MAX {
             members.clear();
         }
@@ -154,12 +167,12 @@ impl Login {
     }
 
     /// A client of the member at this client URL, or why there is none.
-    pub(crate) fn client_at(&self, url: &str) -> Result<Client, String> {
+    pub(crate) fn client_at(&self, url: &str) -> Result<Client, UnreachableMember> {
         if self.is_secure && self.token.is_some() && url.starts_with("http://") {
-            return Err(NO_TLS.to_owned());
+            return Err(UnreachableMember::NoTls);
         }
         let client = self.source.client_at(url)?;
-        with_token(client, self.token.as_deref()).map_err(|error| error.to_string())
+        Ok(with_token(client, self.token.as_deref())?)
     }
 }
 

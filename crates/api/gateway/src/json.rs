@@ -40,7 +40,7 @@ pub(crate) fn read(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Stat
     if text.trim_ascii().is_empty() {
         return Ok(Vec::new());
     }
-    request::encode(&kind, text).map_err(Status::invalid_argument)
+    request::encode(&kind, text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// Converts an answer to JSON.

@@ -25,16 +25,43 @@ const BASE64: GeneralPurposeConfig = GeneralPurposeConfig::new()
 const BASE64_STANDARD: GeneralPurpose = GeneralPurpose::new(&STANDARD, BASE64);
 const BASE64_FOR_URLS: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, BASE64);
 
+/// Why a JSON request cannot be converted to protobuf, and where.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{problem} near byte {offset}")]
+pub(crate) struct InvalidJson {
+    problem: JsonProblem,
+    offset: usize,
+}
+
+/// What is wrong at one position of a JSON request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum JsonProblem {
+    #[error("transactions are nested too deep")]
+    TooDeep,
+    #[error("expected the name of a field")]
+    ExpectedFieldName,
+    #[error("expected `{0}`")]
+    Expected(&'static str),
+    #[error("duplicate field {0:?}")]
+    DuplicateField(String),
+    #[error("oneof {0} is already set")]
+    DuplicateOneof(String),
+    #[error("invalid value for field {field}")]
+    InvalidValue { field: String },
+    #[error("expected a JSON value")]
+    ExpectedValue,
+}
+
 /// Encodes the object with which a text begins. Unknown fields and the rest are ignored.
 ///
 /// # Errors
 ///
 /// When the object is not valid JSON, or a field has the wrong type or is given twice.
-pub(crate) fn encode(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, String> {
+pub(crate) fn encode(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, InvalidJson> {
     let mut encoder = Encoder { rest: text, ..Encoder::default() };
     match encoder.message(kind, 1) {
         Ok(()) => Ok(encoder.finish()),
-        Err(why) => Err(format!("{why} near byte {}", text.len() - encoder.rest.len())),
+        Err(problem) => Err(InvalidJson { problem, offset: text.len() - encoder.rest.len() }),
     }
 }
 
@@ -52,26 +79,26 @@ struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    fn message(&mut self, kind: &MessageDescriptor, depth: usize) -> Result<(), String> {
+    fn message(&mut self, kind: &MessageDescriptor, depth: usize) -> Result<(), JsonProblem> {
         if depth > DEPTH_MAX {
-            return Err("transactions are nested too deep".to_owned());
+            return Err(JsonProblem::TooDeep);
         }
         let (mut given, mut chosen) = (Vec::new(), Vec::new());
         let mut has_more = self.open("{", "}")?;
         while has_more {
-            let name = string(self.value()?).ok_or("expected the name of a field")?;
+            let name = string(self.value()?).ok_or(JsonProblem::ExpectedFieldName)?;
             self.expect(":")?;
             match kind.get_field_by_json_name(&name).or_else(|| kind.get_field_by_name(&name)) {
                 None => drop(self.value()?),
                 Some(field) if given.contains(&field.number()) => {
-                    return Err(format!("duplicate field {name:?}"));
+                    return Err(JsonProblem::DuplicateField(name));
                 }
                 Some(field) => {
                     given.push(field.number());
                     if !self.take("null") {
                         match field.containing_oneof() {
                             Some(choice) if chosen.contains(&choice) => {
-                                return Err(format!("oneof {} is already set", choice.name()));
+                                return Err(JsonProblem::DuplicateOneof(choice.name().into()));
                             }
                             choice => chosen.extend(choice),
                         }
@@ -84,7 +111,7 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    fn field(&mut self, field: &FieldDescriptor, depth: usize) -> Result<(), String> {
+    fn field(&mut self, field: &FieldDescriptor, depth: usize) -> Result<(), JsonProblem> {
         let mut has_more = !field.is_list() || self.open("[", "]")?;
         while has_more {
             if let Kind::Message(kind) = field.kind() {
@@ -97,7 +124,7 @@ impl<'a> Encoder<'a> {
                 self.lengths_bytes += encoded_len_varint(length);
             } else {
                 let value = scalar(&field.kind(), self.value()?);
-                let invalid = || format!("invalid value for field {}", field.name());
+                let invalid = || JsonProblem::InvalidValue { field: field.name().into() };
                 self.write(field, value.ok_or_else(invalid)?);
             }
             has_more = field.is_list() && self.separator("]")?;
@@ -134,18 +161,18 @@ impl<'a> Encoder<'a> {
     }
 
     /// Reads the beginning of an object or a list. Returns whether an element follows.
-    fn open(&mut self, beginning: &str, end: &str) -> Result<bool, String> {
+    fn open(&mut self, beginning: &'static str, end: &'static str) -> Result<bool, JsonProblem> {
         self.expect(beginning)?;
         Ok(!self.take(end))
     }
 
     /// Reads what follows an element. Returns whether there is another one.
-    fn separator(&mut self, end: &str) -> Result<bool, String> {
+    fn separator(&mut self, end: &'static str) -> Result<bool, JsonProblem> {
         if self.take(",") { Ok(true) } else { self.expect(end).map(|()| false) }
     }
 
-    fn expect(&mut self, token: &str) -> Result<(), String> {
-        if self.take(token) { Ok(()) } else { Err(format!("expected `{token}`")) }
+    fn expect(&mut self, token: &'static str) -> Result<(), JsonProblem> {
+        if self.take(token) { Ok(()) } else { Err(JsonProblem::Expected(token)) }
     }
 
     /// Skips white space, and this token if it is the next one.
@@ -155,9 +182,9 @@ impl<'a> Encoder<'a> {
     }
 
     /// The text of the next value. The library skips a value of any depth without recursion.
-    fn value(&mut self) -> Result<&'a [u8], &'static str> {
+    fn value(&mut self) -> Result<&'a [u8], JsonProblem> {
         let mut values = Deserializer::from_slice(self.rest).into_iter::<IgnoredAny>();
-        let Some(Ok(IgnoredAny)) = values.next() else { return Err("expected a JSON value") };
+        let Some(Ok(IgnoredAny)) = values.next() else { return Err(JsonProblem::ExpectedValue) };
         let (value, rest) = self.rest.split_at(values.byte_offset());
         self.rest = rest;
         Ok(value.trim_ascii_start())

@@ -176,8 +176,9 @@ async fn update_user(
 ) -> Result<User, Problem> {
     let User { user: name, password, grant, revoke, .. } = asked;
     let before = former.record.clone().completed();
-    let roles = granted(&before.roles, &grant)
-        .map_err(|role| conflict(&format!("Granting duplicate role {role} for user {name}")))?;
+    let roles = granted(&before.roles, &grant).map_err(|AlreadyGranted(role)| {
+        conflict(&format!("Granting duplicate role {role} for user {name}"))
+    })?;
     let mut roles = BTreeSet::from_iter(roles);
     for role in &revoke {
         if !roles.remove(role) {
@@ -235,9 +236,11 @@ async fn put_role(
 fn changed_patterns(mut patterns: Patterns, asked: &Role) -> Result<Patterns, Problem> {
     if let Some(Permissions { kv }) = &asked.grant {
         let grant = |known: &Names, added: &Names, kind: &str| {
-            granted(known, added.as_deref().unwrap_or_default()).map(Some).map_err(|pattern| {
-                conflict(&format!("Granting duplicate {kind} permission {pattern}"))
-            })
+            granted(known, added.as_deref().unwrap_or_default()).map(Some).map_err(
+                |AlreadyGranted(pattern)| {
+                    conflict(&format!("Granting duplicate {kind} permission {pattern}"))
+                },
+            )
         };
         patterns.read = grant(&patterns.read, &kv.read, "read")?;
         patterns.write = grant(&patterns.write, &kv.write, "write")?;
@@ -249,12 +252,15 @@ fn changed_patterns(mut patterns: Patterns, asked: &Role) -> Result<Patterns, Pr
     Ok(patterns)
 }
 
+/// A role or a key pattern that is granted a second time.
+struct AlreadyGranted(String);
+
 /// The sorted names of both lists. The error is a name that is added twice.
-fn granted(known: &Names, added: &[String]) -> Result<Vec<String>, String> {
+fn granted(known: &Names, added: &[String]) -> Result<Vec<String>, AlreadyGranted> {
     let mut names: BTreeSet<&String> = known.iter().flatten().collect();
     for name in added {
         if !names.insert(name) {
-            return Err(name.clone());
+            return Err(AlreadyGranted(name.clone()));
         }
     }
     Ok(names.into_iter().cloned().collect())
@@ -301,7 +307,7 @@ fn is_empty(names: &Names) -> bool {
 }
 
 fn body<T: DeserializeOwned>(call: &Call) -> Result<T, Problem> {
-    let body = call.body().map_err(Problem::bad_request)?;
+    let body = call.body().map_err(|error| Problem::bad_request(error.to_string()))?;
     serde_json::from_slice(body).map_err(|_| Problem::bad_request("Invalid JSON in request body."))
 }
 

@@ -11,11 +11,16 @@ use futures_util::StreamExt;
 use services::v2::{Basic, Failure, Session, Store};
 use services::{Caller, Connection, RequestGrant};
 
-/// Go's text for a form that is too long.
-const TOO_LONG: &str = "http: POST too large";
-
-/// Go's text for a body that is cut off.
-const CUT_OFF: &str = "unexpected EOF";
+/// Why a request's body cannot be used. The first two messages are Go's.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum BodyError {
+    #[error("http: POST too large")]
+    TooLong,
+    #[error("unexpected EOF")]
+    Truncated,
+    #[error("{}", .0.message())]
+    NoMemory(services::Status),
+}
 
 /// A request, and the store that answers it.
 pub(crate) struct Call {
@@ -27,7 +32,7 @@ pub(crate) struct Call {
     /// The content type in lower case and without parameters; empty if there is none.
     pub(crate) media_type: String,
     /// The body, or the reason why it cannot be used.
-    body: Result<Vec<u8>, String>,
+    body: Result<Vec<u8>, BodyError>,
 }
 
 impl Call {
@@ -60,8 +65,8 @@ impl Call {
     }
 
     /// The body, or the reason why it cannot be used.
-    pub(crate) fn body(&self) -> Result<&[u8], &str> {
-        self.body.as_deref().map_err(String::as_str)
+    pub(crate) fn body(&self) -> Result<&[u8], BodyError> {
+        self.body.as_deref().map_err(Clone::clone)
     }
 
     /// Passes the credentials to the store.
@@ -95,7 +100,7 @@ async fn bytes_of(
     body: Body,
     bytes_max: usize,
     connection: &Connection,
-) -> Result<(Vec<u8>, Option<RequestGrant<'_>>), String> {
+) -> Result<(Vec<u8>, Option<RequestGrant<'_>>), BodyError> {
     let budget = &connection.budget;
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let expected = announced.unwrap_or(bytes_max).min(bytes_max);
@@ -106,24 +111,24 @@ async fn bytes_of(
     while length <= skipped_max
         && let Some(piece) = pieces.next().await
     {
-        let piece = piece.map_err(|_| CUT_OFF.to_owned())?;
+        let piece = piece.map_err(|_| BodyError::Truncated)?;
         length += piece.len();
         if length <= bytes_max {
             kept.extend_from_slice(&piece);
         }
         if room.is_none() && length < expected {
             let taken = RequestGrant::for_unfinished(budget, Purpose::Gateway, expected).await;
-            room = Some(taken.map_err(|status| status.message().to_owned())?);
+            room = Some(taken.map_err(BodyError::NoMemory)?);
         }
     }
     if length > bytes_max {
-        return Err(TOO_LONG.to_owned());
+        return Err(BodyError::TooLong);
     }
     if let Some((_, grant)) = room {
         return Ok((kept, grant));
     }
     let grant = RequestGrant::for_whole(budget, Purpose::Gateway, length).await;
-    Ok((kept, grant.map_err(|status| status.message().to_owned())?))
+    Ok((kept, grant.map_err(BodyError::NoMemory)?))
 }
 
 #[cfg(test)]
@@ -146,11 +151,16 @@ mod tests {
     #[test]
     fn long_bodies_and_bodies_that_are_cut_off_are_not_used() {
         let connection = Connection::default();
-        let read =
-            |body| bytes_of(body, 4, &connection).now_or_never().unwrap().map(|(body, _)| body);
+        let read = |body| {
+            bytes_of(body, 4, &connection)
+                .now_or_never()
+                .unwrap()
+                .map(|(body, _)| body)
+                .map_err(|error| error.to_string())
+        };
         assert_eq!(read(Body::from("four")), Ok(b"four".to_vec()));
-        assert_eq!(read(Body::from("longer")), Err(TOO_LONG.to_owned()));
+        assert_eq!(read(Body::from("longer")), Err("http: POST too large".to_owned()));
         let pieces = stream::iter([Ok("a"), Err(io::Error::other("reset"))]);
-        assert_eq!(read(Body::from_stream(pieces)), Err(CUT_OFF.to_owned()));
+        assert_eq!(read(Body::from_stream(pieces)), Err("unexpected EOF".to_owned()));
     }
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use percent_encoding::percent_decode;
 
+use crate::call::BodyError;
+
 /// The fields that are kept. Others are checked and dropped.
 const NAMES: [&str; 14] = [
     "dir",
@@ -23,16 +25,29 @@ const NAMES: [&str; 14] = [
     "waitIndex",
 ];
 
+/// Why a query string or a form cannot be parsed. The messages are Go's.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FormError {
+    #[error("invalid semicolon separator in query")]
+    Semicolon,
+    #[error("mime: {0}")]
+    MediaType(&'static str),
+    #[error("invalid URL escape {}", go::quote(.0))]
+    Escape(Vec<u8>),
+    #[error(transparent)]
+    Body(#[from] BodyError),
+}
+
 /// The first value of each field.
 #[derive(Debug, Default)]
 pub(crate) struct Form(BTreeMap<&'static str, Bytes>);
 
 impl Form {
     /// Adds the fields of a query or a body. Earlier values take precedence. The error is Go's.
-    pub(crate) fn add(&mut self, text: &[u8]) -> Result<(), String> {
+    pub(crate) fn add(&mut self, text: &[u8]) -> Result<(), FormError> {
         for pair in text.split(|byte| *byte == b'&') {
             if pair.contains(&b';') {
-                return Err("invalid semicolon separator in query".to_owned());
+                return Err(FormError::Semicolon);
             }
             let spaced: Vec<u8> =
                 pair.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
@@ -58,7 +73,7 @@ impl Form {
 }
 
 /// Whether a body of this media type is a form. The error is Go's.
-pub(crate) fn is_form(media_type: &str) -> Result<bool, String> {
+pub(crate) fn is_form(media_type: &str) -> Result<bool, FormError> {
     let is_token = |c: char| c.is_ascii_graphic() && !"()<>@,;:\\\"/[]?=".contains(c);
     let rest = media_type.trim_start_matches(is_token);
     let complaint = match rest.strip_prefix('/') {
@@ -69,15 +84,15 @@ pub(crate) fn is_form(media_type: &str) -> Result<bool, String> {
         Some(subtype) if !subtype.chars().all(is_token) => "unexpected content after media subtype",
         Some(_) => return Ok(media_type == "application/x-www-form-urlencoded"),
     };
-    Err(format!("mime: {complaint}"))
+    Err(FormError::MediaType(complaint))
 }
 
 /// Decodes the escapes of a URL. The error is Go's.
-pub(crate) fn unescaped(text: &[u8]) -> Result<Vec<u8>, String> {
+pub(crate) fn unescaped(text: &[u8]) -> Result<Vec<u8>, FormError> {
     for at in (0..text.len()).filter(|at| text[*at] == b'%') {
         let escape = &text[at..text.len().min(at + 3)];
         if escape.len() < 3 || !escape[1..].iter().all(u8::is_ascii_hexdigit) {
-            return Err(format!("invalid URL escape {}", go::quote(escape)));
+            return Err(FormError::Escape(escape.to_vec()));
         }
     }
     Ok(percent_decode(text).collect())
@@ -99,11 +114,11 @@ mod tests {
 
     #[test]
     fn malformed_forms_get_the_errors_of_go() {
-        let error = |text: &str| Form::default().add(text.as_bytes()).unwrap_err();
+        let error = |text: &str| Form::default().add(text.as_bytes()).unwrap_err().to_string();
         assert_eq!(error("other=%zzz"), "invalid URL escape \"%zz\"");
         assert_eq!(error("value=1%"), "invalid URL escape \"%\"");
         assert_eq!(error("a=1;b=2"), "invalid semicolon separator in query");
-        assert_eq!(is_form("a/"), Err("mime: expected token after slash".to_owned()));
-        assert_eq!((is_form(""), is_form("text/plain")), (Ok(false), Ok(false)));
+        assert_eq!(is_form("a/").unwrap_err().to_string(), "mime: expected token after slash");
+        assert!(!is_form("").unwrap() && !is_form("text/plain").unwrap());
     }
 }

@@ -17,5 +17,5 @@ pub fn value(path: &[u8], text: &[u8]) -> Option<Vec<u8>> {
 
 /// Whether a header contains credentials or the media type of forms.
 pub fn is_known_header(value: &[u8]) -> bool {
-    parse_basic(value).is_some() || is_form(&String::from_utf8_lossy(value)) == Ok(true)
+    parse_basic(value).is_some() || is_form(&String::from_utf8_lossy(value)).unwrap_or(false)
 }

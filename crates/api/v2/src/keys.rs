@@ -19,7 +19,7 @@ use tracing::debug;
 use crate::answer::{line, status_of_member, with_json};
 use crate::call::Call;
 use crate::events::{action_line, event_line, listing_bytes, listing_line, now_ns};
-use crate::form::{Form, is_form};
+use crate::form::{Form, FormError, is_form};
 
 const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
@@ -79,7 +79,7 @@ pub(crate) async fn answer(call: &Call, key: &[u8]) -> Response {
 }
 
 async fn attempt(call: &Call, key: &[u8]) -> Result<Response, KeyError> {
-    let form = form_of(call).map_err(|cause| KeyError::new(INVALID_FORM, cause))?;
+    let form = form_of(call).map_err(|cause| KeyError::new(INVALID_FORM, cause.to_string()))?;
     let fields = Fields::of(&form, &call.verb, key)?;
     let session = call.log_in().await?;
     let (status, body, index) = match (&fields.write, fields.wait_index) {
@@ -148,7 +148,7 @@ fn counted(connection: &Arc<Connection>, text: String) -> Bytes {
     Bytes::from_owner(Counted { text, _unsent })
 }
 
-fn form_of(call: &Call) -> Result<Form, String> {
+fn form_of(call: &Call) -> Result<Form, FormError> {
     let mut form = Form::default();
     if [Verb::PUT, Verb::POST].contains(&call.verb) && is_form(&call.media_type)? {
         form.add(call.body()?)?;

@@ -113,7 +113,7 @@ fn peer_urls(call: &Call) -> Result<Vec<String>, Problem> {
         let message = format!("Bad Content-Type {}, accept application/json", call.media_type);
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
     }
-    let body = call.body().map_err(Problem::bad_request)?;
+    let body = call.body().map_err(|error| Problem::bad_request(error.to_string()))?;
     let change: Change =
         serde_json::from_slice(body).map_err(|error| Problem::bad_request(error.to_string()))?;
     let urls = Urls::parse(&change.peer_urls.unwrap_or_default());

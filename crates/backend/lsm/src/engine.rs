@@ -380,7 +380,7 @@ impl Shared {
     fn serve(&self, thread: &str, run: impl FnOnce()) {
         if let Err(panic) = fault::catch_damage(run) {
             let doing = format!("running the thread {thread}");
-            self.break_with(Fault::Io { doing, error: panic });
+            self.break_with(Fault::Io { doing, error: panic.to_string() });
         }
     }
 

@@ -55,12 +55,17 @@ pub(crate) fn of_files(doing: &str, directory: &Path, files: &[File], error: &Er
     corrupt(damaged.map_or(directory, |file| &**file.path), in_words(error))
 }
 
+/// The message of a panic in `lsm-tree`, which panics on some kinds of damaged files.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct TreePanic(String);
+
 /// Runs a function that may panic because of damaged files, and returns the text of the panic.
-pub(crate) fn catch_damage<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch_damage<T>(run: impl FnOnce() -> T) -> Result<T, TreePanic> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
-        text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string))
-            .unwrap_or_else(|| "the tree panicked".to_string())
+        let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
+        TreePanic(text.unwrap_or_else(|| "the tree panicked".to_string()))
     })
 }
 

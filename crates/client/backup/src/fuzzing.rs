@@ -8,6 +8,6 @@ pub fn encode(manifest: &Manifest) -> Vec<u8> {
 }
 
 /// Reads the contents of a manifest's file.
-pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
-    Manifest::decode(bytes).map_err(|error| error.to_string())
+pub fn decode(bytes: &[u8]) -> Result<Manifest, impl std::error::Error + use<>> {
+    Manifest::decode(bytes)
 }

@@ -34,7 +34,7 @@ pub struct Restored {
 }
 
 /// Returns whether a snapshot file has this `HashKV`.
-pub type HashCheck<'a> = &'a dyn Fn(&Path, u32) -> Result<bool, String>;
+pub type HashCheck<'a> = &'a dyn Fn(&Path, u32) -> Result<bool, Box<dyn std::error::Error>>;
 
 /// The options of [`restore`].
 #[derive(Clone, Copy)]

@@ -12,6 +12,17 @@ use go::{Base, format_duration, parse_bool, parse_duration, parse_int};
 #[cfg(test)]
 mod tests;
 
+/// Why a text is not a valid value for a flag.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidValue {
+    /// The flag takes a duration.
+    #[error(transparent)]
+    Duration(#[from] go::DurationError),
+    /// The flag takes an integer or a boolean.
+    #[error(transparent)]
+    Number(#[from] go::NumberError),
+}
+
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum FlagType {
@@ -65,17 +76,15 @@ impl Flag {
         self
     }
 
-    fn read(&self, text: &str) -> Result<Value, String> {
-        match self.kind {
-            FlagType::Bool => parse_bool(text).map(Value::Bool).map_err(|error| error.to_string()),
-            FlagType::Duration => parse_duration(text).map(Value::Duration),
-            FlagType::Period => go::parse_period(text).map(Value::Duration),
-            FlagType::Int => {
-                parse_int(text, Base::AsWritten).map(Value::Int).map_err(|error| error.to_string())
-            }
-            FlagType::String => Ok(Value::String(text.to_owned())),
-            FlagType::Strings => Ok(Value::Strings(split_list(text))),
-        }
+    fn read(&self, text: &str) -> Result<Value, InvalidValue> {
+        Ok(match self.kind {
+            FlagType::Bool => Value::Bool(parse_bool(text)?),
+            FlagType::Duration => Value::Duration(parse_duration(text)?),
+            FlagType::Period => Value::Duration(go::parse_period(text)?),
+            FlagType::Int => Value::Int(parse_int(text, Base::AsWritten)?),
+            FlagType::String => Value::String(text.to_owned()),
+            FlagType::Strings => Value::Strings(split_list(text)),
+        })
     }
 
     fn default_value(&self) -> Value {
@@ -268,7 +277,7 @@ impl Parsed {
     /// # Panics
     ///
     /// When the command has no such flag.
-    pub fn assign(&mut self, name: &str, text: &str) -> Result<(), String> {
+    pub fn assign(&mut self, name: &str, text: &str) -> Result<(), InvalidValue> {
         let setting = self.flags.get_mut(name).expect("the flag exists");
         let mut value = setting.flag.read(text)?;
         // The first use of a list replaces its default. Only further uses append to it.

@@ -23,7 +23,7 @@ mod rules;
 mod schedule;
 mod timelines;
 
-pub use self::access::{Access, in_words};
+pub use self::access::Access;
 pub use self::examine::examine;
 pub use self::member_states::{
     Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Quorum, Survey, survey,
@@ -32,3 +32,4 @@ pub use self::metrics::{Counters, Histogram};
 pub use self::options::{Backups, DoctorOptions, ThresholdError, Thresholds};
 pub use self::report::{Check, Finding, Report, Severity, Unchecked};
 pub use self::schedule::BackupSchedule;
+pub use crate::query_error::in_words;

@@ -44,8 +44,11 @@ pub mod mirror;
 mod page;
 #[cfg(feature = "probe")]
 pub mod probe;
+mod query_error;
 #[cfg(any(feature = "inspect", feature = "migrate"))]
 mod shell;
 
 #[cfg(feature = "inspect")]
 pub use shell::command_line;
+
+pub use query_error::QueryError;

@@ -9,6 +9,8 @@ use tls::{ConnectError, Connector, http1};
 use tokio::time::timeout;
 use urls::Target;
 
+use crate::QueryError;
+
 /// The page of metrics has less than 1 MiB, even with `--metrics=extensive`.
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
@@ -18,9 +20,10 @@ pub(crate) async fn get(
     path: &str,
     tls: Option<&tls::Settings>,
     within: Duration,
-) -> Result<(StatusCode, String), String> {
-    let (head, text) =
-        with_head(endpoint, path, tls, within).await.map_err(|error| error.message)?;
+) -> Result<(StatusCode, String), QueryError> {
+    let (head, text) = with_head(endpoint, path, tls, within)
+        .await
+        .map_err(|error| QueryError::Http(error.message))?;
     Ok((head.status, text))
 }
 

@@ -8,6 +8,7 @@ use hyper::StatusCode;
 use proto::RELEASE_HEADER;
 use tokio::time::{Instant, timeout_at};
 
+use crate::QueryError;
 use crate::page;
 
 /// A key of the v2 API that need not exist. A proxy may pass only the paths of keys.
@@ -42,11 +43,12 @@ pub async fn release(
     endpoint: &str,
     tls: Option<&tls::Settings>,
     within: Duration,
-) -> Result<Option<String>, String> {
-    let (head, _) =
-        page::with_head(endpoint, "/version", tls, within).await.map_err(|error| error.message)?;
+) -> Result<Option<String>, QueryError> {
+    let (head, _) = page::with_head(endpoint, "/version", tls, within)
+        .await
+        .map_err(|error| QueryError::Http(error.message))?;
     if head.status != StatusCode::OK {
-        return Err(format!("/version answers {}", head.status));
+        return Err(QueryError::HttpStatus("/version", head.status));
     }
     let release = head.headers.get(RELEASE_HEADER).and_then(|release| release.to_str().ok());
     Ok(release.map(str::to_owned))

@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use units::NodeId;
 
 use crate::facts::{Flags, MemberView, Membership};
-use crate::peer_versions::{self, ProbedPeer};
+use crate::peer_versions::{self, IncompatiblePeer, ProbedPeer};
 use crate::stop::StopReason;
 
 /// The pause between two rounds of a founder that ignores peers. It is a heartbeat's interval, so
@@ -193,15 +193,11 @@ impl BootstrapCheck {
                 info!("version" = %version, "a founder runs etcd; opening the cluster for it");
                 return Some(Effect::OpenForEtcd(version));
             }
-            Ok(_) => {
-                "etcd 3.4 must start before a majority of the founders runs etcdd; remove that \
-                      member, or start it with etcdd and an empty data directory"
-                    .into()
-            }
+            Ok(_) => IncompatiblePeer::LateEtcd34,
             Err(why) => why,
         };
         if !core::mem::replace(&mut self.has_warned, true) {
-            warn!("error" = why, "a founder cannot join this cluster");
+            warn!("error" = %why, "a founder cannot join this cluster");
         }
         None
     }

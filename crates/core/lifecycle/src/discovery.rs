@@ -75,6 +75,11 @@ pub struct ClusterReport {
     pub timeline: Timeline,
 }
 
+/// Why a machine sent no usable response.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NoResponse(pub String);
+
 /// The answers of one round.
 #[derive(Clone, Debug)]
 pub struct DiscoveryRound {
@@ -85,7 +90,7 @@ pub struct DiscoveryRound {
     /// The sorted peer URLs of the founders.
     pub founders: Vec<String>,
     /// The answer at each address, or why there is none. This machine answers, too.
-    pub answers: Vec<(String, Result<Presence, String>)>,
+    pub answers: Vec<(String, Result<Presence, NoResponse>)>,
 }
 
 /// What follows from a round.
@@ -99,6 +104,24 @@ pub(crate) enum JoinDecision {
     TakePlace(Membership, NodeId),
     /// The text says for what.
     Wait(String),
+}
+
+/// Why a machine cannot be a bootstrap member. The message follows its URL.
+#[derive(Debug, thiserror::Error)]
+enum UnfitForBootstrap {
+    #[error("has other --autopilot-founders")]
+    OtherBootstrapMembers,
+    #[error("advertises {urls} instead")]
+    OtherUrls { urls: String },
+    #[error(
+        "runs cluster {cluster} on another timeline, which this member joins only if you move its \
+         data directory away"
+    )]
+    OtherTimeline { cluster: ClusterId },
+    #[error("runs cluster {cluster} without a quorum")]
+    NoQuorum { cluster: ClusterId },
+    #[error("{0}")]
+    Occupied(String),
 }
 
 impl DiscoveryRound {
@@ -177,30 +200,28 @@ impl DiscoveryRound {
     }
 
     /// The member that a founder would be, or what keeps it from founding.
-    fn founder(&self, url: &String, presence: &Presence) -> Result<Member, String> {
+    fn founder(&self, url: &String, presence: &Presence) -> Result<Member, UnfitForBootstrap> {
         match presence {
             Presence::Empty { founders, .. } if *founders != self.founders => {
-                Err("has other --autopilot-founders".into())
+                Err(UnfitForBootstrap::OtherBootstrapMembers)
             }
             Presence::Empty { member, .. } if !member.peer_urls.contains(url) => {
-                Err(format!("advertises {} instead", member.peer_urls.join(",")))
+                Err(UnfitForBootstrap::OtherUrls { urls: member.peer_urls.join(",") })
             }
             Presence::Empty { member, .. } => Ok(member.clone()),
-            Presence::Occupied(what) => Err(what.clone()),
-            Presence::Running(report) if report.has_quorum => Err(format!(
-                "runs cluster {} on another timeline, which this member joins only if you move its \
-                 data directory away",
-                ClusterId(report.cluster)
-            )),
+            Presence::Occupied(what) => Err(UnfitForBootstrap::Occupied(what.clone())),
+            Presence::Running(report) if report.has_quorum => {
+                Err(UnfitForBootstrap::OtherTimeline { cluster: ClusterId(report.cluster) })
+            }
             Presence::Running(report) => {
-                Err(format!("runs cluster {} without a quorum", ClusterId(report.cluster)))
+                Err(UnfitForBootstrap::NoQuorum { cluster: ClusterId(report.cluster) })
             }
         }
     }
 
     /// What the member waits for, with each answer.
     fn missing(&self, dir_state: DataDirState) -> String {
-        let describe = |(url, answer): &(String, Result<Presence, String>)| match answer {
+        let describe = |(url, answer): &(String, Result<Presence, NoResponse>)| match answer {
             Ok(Presence::Empty { .. }) if !self.founders.contains(url) => format!("{url} is empty"),
             Ok(presence) => match self.founder(url, presence) {
                 Ok(_) => format!("{url} is empty"),
@@ -270,7 +291,7 @@ mod tests {
             let answer = match letter {
                 'e' => Ok(Presence::Empty { member: member(id), founders: founders.clone() }),
                 'f' => Ok(Presence::Empty { member: member(id), founders: vec![] }),
-                's' => Err("timeout".into()),
+                's' => Err(NoResponse("timeout".into())),
                 'o' => Ok(Presence::Occupied("has data".into())),
                 _ => Ok(Presence::Running(ClusterReport {
                     cluster: 7,

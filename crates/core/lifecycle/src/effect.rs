@@ -147,6 +147,17 @@ pub enum Effect {
     },
 }
 
+/// Why a forced start is not known to be safe.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ForceHazard {
+    /// A machine still has a quorum. The field is its URL.
+    #[error("the cluster still works at {0}; omit --force-new-cluster")]
+    QuorumExists(String),
+    /// The other machines could not be queried, for this reason.
+    #[error("{0}")]
+    CheckFailed(String),
+}
+
 /// The result of an [`Effect`].
 #[derive(Clone, Debug)]
 pub enum Event {
@@ -166,7 +177,7 @@ pub enum Event {
         restored: Option<(String, TimelineId)>,
     },
     /// Whether the quorum is lost. The error says where the cluster still works.
-    QuorumChecked(Result<(), String>),
+    QuorumChecked(Result<(), ForceHazard>),
     /// How far the data reaches; `None` if it cannot be read.
     Measured(Option<DataExtent>),
     /// The other members in etcd's directory.

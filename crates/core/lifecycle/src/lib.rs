@@ -65,7 +65,7 @@ mod wait;
 
 pub use compat::Ending;
 pub use condition::{Condition, Need, Obstacle};
-pub use effect::{Aside, Cause, ConversionStatus, Effect, Event, Next, StartRefusal};
+pub use effect::{Aside, Cause, ConversionStatus, Effect, Event, ForceHazard, Next, StartRefusal};
 pub use facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };

@@ -21,9 +21,33 @@ const UNDECIDED: [u16; 3] = [3, 0, 0];
 const OLDEST: [u16; 2] = [3, 4];
 const NEWEST: [u16; 2] = [3, 7];
 
-/// What a member needs to run beside etcd.
-const NEEDS_TRANSPORT: &str = "running beside etcd needs a build with the feature transport-etcd, \
-                               the transport grpc, and peer URLs without quic://";
+/// Why this member cannot start alongside the other members.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum IncompatiblePeer {
+    #[error("cannot find out which program the cluster runs: {peers}")]
+    AllSilent { peers: String },
+    #[error(
+        "{open}, but its cluster has no version yet; start this member again when all other \
+         members have run"
+    )]
+    NoClusterVersion { open: String },
+    #[error(
+        "{other}: running beside etcd needs a build with the feature transport-etcd, the \
+         transport grpc, and peer URLs without quic://"
+    )]
+    NeedsTransport { other: String },
+    #[error(
+        "etcd 3.4 must start before a majority of the founders runs etcdd; remove that member, or \
+         start it with etcdd and an empty data directory"
+    )]
+    LateEtcd34,
+    #[error("{other}: {}", supported_releases())]
+    Release { other: String },
+    #[error("{other} with the cluster version {major}.{minor}: {}", supported_releases())]
+    ClusterVersion { other: String, major: u16, minor: u16 },
+    #[error("{}", outdated_etcd(*id, *release))]
+    OutdatedEtcd { id: NodeId, release: [u16; 3] },
+}
 
 /// What the other members do while a directory of etcd is converted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,7 +171,7 @@ impl fmt::Display for Finding {
 
 /// Decides how a member founds a cluster with these members. Returns the version for which the
 /// cluster is open, or `None` if no founder is known to run etcd.
-pub(crate) fn founding(others: &[ProbedPeer]) -> Result<Option<Version>, String> {
+pub(crate) fn founding(others: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
     if !others.iter().any(ProbedPeer::is_open) {
         return Ok(None);
     }
@@ -163,24 +187,24 @@ pub(crate) fn founding(others: &[ProbedPeer]) -> Result<Option<Version>, String>
 
 /// Decides how a member with an empty directory joins these members. Returns the version for which
 /// their cluster is open, or `None` if it is closed.
-pub(crate) fn joining(others: &[ProbedPeer]) -> Result<Option<Version>, String> {
+pub(crate) fn joining(others: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
     if !others.is_empty() && others.iter().all(ProbedPeer::is_silent) {
-        return Err(format!("cannot find out which program the cluster runs: {}", list(others)));
+        return Err(IncompatiblePeer::AllSilent { peers: list(others) });
     }
     let Some(open) = others.iter().find(|other| other.is_open()) else { return Ok(None) };
     check_supported(others)?;
     match others.iter().filter_map(ProbedPeer::open_version).max() {
         Some([major, minor, _]) => Ok(Some(Version { major, minor, patch: 0 })),
-        None => Err(format!(
-            "{open}, but its cluster has no version yet; start this member again when all other \
-             members have run"
-        )),
+        None => Err(IncompatiblePeer::NoClusterVersion { open: open.to_string() }),
     }
 }
 
 /// Decides how the directory of etcd is converted while these are the other members. `None` means
 /// that the member must ask again: silence does not prove that etcd has stopped.
-pub(crate) fn converting(others: &[ProbedPeer], flags: Flags) -> Result<Option<Others>, String> {
+pub(crate) fn converting(
+    others: &[ProbedPeer],
+    flags: Flags,
+) -> Result<Option<Others>, IncompatiblePeer> {
     // The member leaves the others, so neither their programs nor their failures matter.
     if flags.force_new {
         return Ok(Some(Others::Stopped));
@@ -242,27 +266,28 @@ pub(crate) fn outdated_etcd(id: NodeId, release: [u16; 3]) -> String {
     )
 }
 
+fn supported_releases() -> String {
+    let dotted = |[major, minor]: [u16; 2]| format!("{major}.{minor}");
+    format!("etcdd can run only beside etcd {} to {}", dotted(OLDEST), dotted(NEWEST))
+}
+
 /// Checks that this member can run beside the members of an open cluster.
-fn check_supported(others: &[ProbedPeer]) -> Result<(), String> {
+fn check_supported(others: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
     let is_supported = |[major, minor, _]: [u16; 3]| (OLDEST..=NEWEST).contains(&[major, minor]);
-    let supported = || {
-        let dotted = |[major, minor]: [u16; 2]| format!("{major}.{minor}");
-        format!("etcdd can run only beside etcd {} to {}", dotted(OLDEST), dotted(NEWEST))
-    };
     for other in others {
         let has_quic = other.member.peer_urls.iter().any(|url| url.starts_with("quic://"));
         if has_quic || matches!(other.finding, Finding::OutOfReach(_)) {
-            return Err(format!("{other}: {NEEDS_TRANSPORT}"));
+            return Err(IncompatiblePeer::NeedsTransport { other: other.to_string() });
         }
         if matches!(other.program(), Some(PeerProgram::Etcd(release)) if !is_supported(release)) {
-            return Err(format!("{other}: {}", supported()));
+            return Err(IncompatiblePeer::Release { other: other.to_string() });
         }
     }
     // A member that is behind reports an older version than its cluster has.
     let versions = others.iter().filter_map(|other| Some((other.open_version()?, other)));
     match versions.max_by_key(|(version, _)| *version) {
         Some((version @ [major, minor, _], other)) if !is_supported(version) => {
-            Err(format!("{other} with the cluster version {major}.{minor}: {}", supported()))
+            Err(IncompatiblePeer::ClusterVersion { other: other.to_string(), major, minor })
         }
         _ => Ok(()),
     }

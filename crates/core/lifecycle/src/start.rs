@@ -31,6 +31,7 @@ mod recovery;
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
+use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
@@ -48,7 +49,7 @@ use crate::facts::{
     Contents, Directory, Flags, LogSummary, MemberView, Membership, Origin, RepairNote,
 };
 use crate::force::ForcePlan;
-use crate::peer_versions::{self, Others, ProbedPeer};
+use crate::peer_versions::{self, IncompatiblePeer, Others, ProbedPeer};
 use crate::stop::StopReason;
 use crate::wait::Wait;
 
@@ -152,7 +153,7 @@ impl Lifecycle {
                 Ok(self.timelines_found(&reports, restored))
             }
             Event::QuorumChecked(Ok(())) => Ok(Vec::new()),
-            Event::QuorumChecked(Err(why)) => Ok(self.refuse_force(why)),
+            Event::QuorumChecked(Err(why)) => Ok(self.refuse_force(why.to_string())),
             Event::Measured(extent) => Ok(self.measured(extent)),
             Event::Inspected(Directory::OfEtcd) => {
                 Ok(vec![Effect::BeginConversion, Effect::Inspect])
@@ -280,7 +281,7 @@ impl Lifecycle {
             Stage::CheckingReleases(known) => self.check_releases(&others, known),
             stage => unreachable!("no member is probed in {stage:?}"),
         };
-        decided.map_err(StartRefusal::Programs)
+        decided.map_err(|why| StartRefusal::Programs(why.to_string()))
     }
 
     /// Like a member without a quorum, this one waits without a limit: a wrong guess could not be
@@ -290,7 +291,7 @@ impl Lifecycle {
         mut others: Vec<ProbedPeer>,
         earlier: &[ProbedPeer],
         logged: String,
-    ) -> Result<Vec<Effect>, String> {
+    ) -> Result<Vec<Effect>, IncompatiblePeer> {
         peer_versions::remember_opening(&mut others, earlier);
         if let Some(decided) = peer_versions::converting(&others, self.flags)? {
             for other in &others {
@@ -533,12 +534,12 @@ impl Lifecycle {
         &self,
         others: &[ProbedPeer],
         known: Option<(NodeId, [u16; 3])>,
-    ) -> Result<Vec<Effect>, String> {
+    ) -> Result<Vec<Effect>, IncompatiblePeer> {
         let outdated =
             |other: &ProbedPeer| Some((NodeId(other.member.id), other.outdated_release()?));
         if let Some((id, release)) = others.iter().find_map(outdated).or(known) {
             if !self.flags.allows_outdated_etcd {
-                return Err(peer_versions::outdated_etcd(id, release));
+                return Err(IncompatiblePeer::OutdatedEtcd { id, release });
             }
             warn!("remote-peer-id" = %id, "serving beside an outdated etcd; the data can differ");
         }

@@ -87,7 +87,7 @@ impl Pages {
         }
         let own = |bytes: &Bytes| room.min(bytes.len() as u64) as usize;
         let used = used_bytes(header, &bytes[..own(&bytes)], room)
-            .map_err(|why| self.damaged(page, why))?;
+            .map_err(|why| self.damaged(page, why.to_string()))?;
         self.extend(page, &mut bytes, used, least)?;
         *ahead = ReadAhead { page: page + header.pages(), bytes: bytes.split_off(own(&bytes)) };
         self.ordered(Node { header, page, bytes })
@@ -249,31 +249,48 @@ fn newest_meta(file: &File, length: u64) -> Result<Meta, Problem> {
     first
 }
 
+/// Why a page is not a valid branch or leaf.
+#[derive(Debug, thiserror::Error)]
+enum MalformedPage {
+    #[error("its kind {0:#x} is neither branch nor leaf")]
+    Kind(u16),
+    #[error("{0} is not a valid number of elements")]
+    ElementCount(u16),
+    #[error("the key of element {index} does not follow the preceding data")]
+    KeyOffset { index: usize },
+    #[error("element {index} has a key of {bytes} bytes")]
+    KeyLength { index: usize, bytes: u32 },
+    #[error("element {index} has the unknown flags {flags:#x}")]
+    Flags { index: usize, flags: u32 },
+    #[error("element {index} ends at byte {end} of {capacity}")]
+    Overflow { index: usize, end: usize, capacity: u64 },
+}
+
 /// Validates the elements at the start of `bytes`, and returns the length of the whole node.
-fn used_bytes(header: Header, bytes: &[u8], room: u64) -> Result<usize, String> {
+fn used_bytes(header: Header, bytes: &[u8], room: u64) -> Result<usize, MalformedPage> {
     let Header { kind, count, .. } = header;
     if kind != LEAF && kind != BRANCH {
-        return Err(format!("its kind {kind:#x} is neither branch nor leaf"));
+        return Err(MalformedPage::Kind(kind));
     }
     let mut end = Element::offset(count.into());
     if end > bytes.len() || (kind == BRANCH && count == 0) {
-        return Err(format!("{count} is not a valid number of elements"));
+        return Err(MalformedPage::ElementCount(count));
     }
     for index in 0..count.into() {
         let offset = Element::offset(index);
         let element = Element::decode(kind, &bytes[offset..]);
         if element.distance as usize != end - offset {
-            return Err(format!("the key of element {index} does not follow the preceding data"));
+            return Err(MalformedPage::KeyOffset { index });
         }
         if !(1..=KEY_BYTES_MAX).contains(&(element.key_bytes as usize)) {
-            return Err(format!("element {index} has a key of {} bytes", element.key_bytes));
+            return Err(MalformedPage::KeyLength { index, bytes: element.key_bytes });
         }
         if element.flags > BUCKET {
-            return Err(format!("element {index} has the unknown flags {:#x}", element.flags));
+            return Err(MalformedPage::Flags { index, flags: element.flags });
         }
         end = end.saturating_add(element.data_bytes());
         if end as u64 > room {
-            return Err(format!("element {index} ends at byte {end} of {room}"));
+            return Err(MalformedPage::Overflow { index, end, capacity: room });
         }
     }
     Ok(end)

@@ -19,12 +19,26 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
+/// Why a text is not a duration. Each variant has the text, and Go's message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    /// The text is malformed, or the duration is out of range.
+    #[error("time: invalid duration {}", quote(.0.as_bytes()))]
+    Invalid(String),
+    /// A number has no unit.
+    #[error("time: missing unit in duration {}", quote(.0.as_bytes()))]
+    MissingUnit(String),
+    /// A unit, which is the second field, is unknown.
+    #[error("time: unknown unit {} in duration {}", quote(.1.as_bytes()), quote(.0.as_bytes()))]
+    UnknownUnit(String, String),
+}
+
 /// Reads a duration such as `1h5m` or `1.5s`. A negative duration counts as zero.
 ///
 /// # Errors
 ///
 /// When the text is not a duration. The error is Go's.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     Ok(Duration::from_nanos(parse_nanoseconds(text)?.max(0).unsigned_abs()))
 }
 
@@ -34,7 +48,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 ///
 /// As [`parse_duration`].
-pub fn parse_period(text: &str) -> Result<Duration, String> {
+pub fn parse_period(text: &str) -> Result<Duration, DurationError> {
     parse_duration(text).or_else(|error| {
         let span = SpanParser::new().parse_span(text).ok();
         let signed = span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
@@ -51,8 +65,8 @@ pub fn parse_period(text: &str) -> Result<Duration, String> {
 /// # Errors
 ///
 /// When the text is not a duration. The error is Go's.
-pub fn parse_nanoseconds(text: &str) -> Result<i64, String> {
-    let invalid = || format!("time: invalid duration {}", quote(text.as_bytes()));
+pub fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
+    let invalid = || DurationError::Invalid(text.to_owned());
     let (negative, mut rest) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
@@ -74,12 +88,11 @@ pub fn parse_nanoseconds(text: &str) -> Result<i64, String> {
             return Err(invalid());
         }
         if unit.is_empty() {
-            return Err(format!("time: missing unit in duration {}", quote(text.as_bytes())));
+            return Err(DurationError::MissingUnit(text.to_owned()));
         }
         let known = UNITS.iter().find(|(name, _)| *name == unit);
         let Some(&(_, scale)) = known else {
-            let (unit, text) = (quote(unit.as_bytes()), quote(text.as_bytes()));
-            return Err(format!("time: unknown unit {unit} in duration {text}"));
+            return Err(DurationError::UnknownUnit(text.to_owned(), unit.to_owned()));
         };
         let whole = if whole.is_empty() { Some(0) } else { whole.parse::<u64>().ok() };
         let more = whole

@@ -18,7 +18,9 @@ mod time;
 #[cfg(test)]
 mod tests;
 
-pub use self::duration::{format_duration, parse_duration, parse_nanoseconds, parse_period};
+pub use self::duration::{
+    DurationError, format_duration, parse_duration, parse_nanoseconds, parse_period,
+};
 pub use self::input::{read_input, read_input_to_string};
 pub use self::number::{
     Base, NumberError, format_size, hex16, parse_bool, parse_int, parse_uint, parse_uint32,

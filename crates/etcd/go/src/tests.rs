@@ -108,7 +108,7 @@ fn durations_are_read_and_written_as_by_go() {
     assert_eq!(parse_duration("2us3µs"), Ok(Duration::from_micros(5)));
     assert_eq!(parse_duration("-1s"), Ok(Duration::ZERO));
     assert_eq!(parse_nanoseconds("-9223372036854775808ns"), Ok(i64::MIN));
-    let error = |text| parse_duration(text).unwrap_err();
+    let error = |text| parse_duration(text).unwrap_err().to_string();
     let text = "time: invalid duration \"9223372036854775808ns\"";
     assert_eq!(error("9223372036854775808ns"), text);
     assert_eq!(error("5"), "time: missing unit in duration \"5\"");

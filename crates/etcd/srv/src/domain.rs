@@ -52,9 +52,12 @@ impl Domain {
         let dash = if self.suffix.is_empty() { "" } else { "-" };
         [("https", "-ssl"), ("http", "")].map(|(scheme, ssl)| {
             let label = format!("_{stem}{ssl}{dash}{}", self.suffix);
-            let found = resolver.as_ref()?.lookup(&format!("{label}._tcp.{}", self.name));
+            let found = resolver
+                .as_ref()
+                .map_err(ToString::to_string)?
+                .lookup(&format!("{label}._tcp.{}", self.name));
             let records = found.map_err(|why| match service {
-                Service::Clients => why,
+                Service::Clients => why.to_string(),
                 Service::Peers => format!("error querying DNS SRV records for {label} {why}"),
             })?;
             let urls = records.iter().map(|record| {

@@ -13,4 +13,5 @@ mod resolver;
 mod reverse;
 
 pub use domain::{Domain, Service, WeightedUrl};
+pub use resolver::{LookupError, ServerFailure};
 pub use reverse::reverse_names;

@@ -39,6 +39,40 @@ pub(crate) struct Record {
 /// Takes the records of one type from an answer.
 type ReadAnswer<T> = fn(&Packet<'_>) -> io::Result<Vec<T>>;
 
+/// Why a DNS lookup failed. The messages are Go's.
+#[derive(Debug, thiserror::Error)]
+pub enum LookupError {
+    /// The environment variable that names the DNS server has this invalid value.
+    #[error("{VARIABLE}={0:?} is not an IP address")]
+    InvalidServer(String),
+    /// `/etc/resolv.conf` cannot be read.
+    #[error("open {SETTINGS}: {}", go::system_words(.0))]
+    UnreadableSettings(io::Error),
+    /// The name cannot be encoded in a query.
+    #[error(transparent)]
+    InvalidName(simple_dns::SimpleDnsError),
+    /// This name has no records.
+    #[error("lookup {}: no such host", .0.escape_debug())]
+    NotFound(String),
+    /// No server responded to the query for this name.
+    #[error("lookup {} on {}", .0.escape_debug(), .1)]
+    Failed(String, ServerFailure),
+    /// No server responded to a reverse query.
+    #[error(transparent)]
+    ReverseFailed(ServerFailure),
+}
+
+/// The failure of the last DNS server that was tried.
+#[derive(Debug, thiserror::Error)]
+#[error("{server}: {}", match .error.kind() {
+    ErrorKind::WouldBlock => "i/o timeout".to_owned(),
+    _ => go::system_words(.error),
+})]
+pub struct ServerFailure {
+    server: SocketAddr,
+    error: io::Error,
+}
+
 /// Name servers, and how they are asked.
 pub(crate) struct Resolver {
     servers: Vec<SocketAddr>,
@@ -47,17 +81,17 @@ pub(crate) struct Resolver {
 
 impl Resolver {
     /// The resolver of the variable, or that of the system.
-    pub(crate) fn configured() -> Result<Self, String> {
+    pub(crate) fn configured() -> Result<Self, LookupError> {
         if let Some(text) = env::var_os(VARIABLE).filter(|text| !text.is_empty()) {
             let text = text.to_string_lossy();
             let server = text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, PORT)));
-            let server = server.map_err(|_| format!("{VARIABLE}={text:?} is not an IP address"))?;
+            let server = server.map_err(|_| LookupError::InvalidServer(text.to_string()))?;
             return Ok(Self { servers: vec![server], settings: resolv_conf::Config::new() });
         }
         match fs::read(SETTINGS) {
             Ok(text) => Ok(Self::parse(&text)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::parse(b"")),
-            Err(error) => Err(format!("open {SETTINGS}: {}", go::system_words(&error))),
+            Err(error) => Err(LookupError::UnreadableSettings(error)),
         }
     }
 
@@ -70,7 +104,7 @@ impl Resolver {
     }
 
     /// The records of a name, sorted. It is an error if there are none.
-    pub(crate) fn lookup(&self, name: &str) -> Result<Vec<Record>, String> {
+    pub(crate) fn lookup(&self, name: &str) -> Result<Vec<Record>, LookupError> {
         let mut failure = None;
         for candidate in self.candidates(name) {
             // A name that is too long has no records.
@@ -81,16 +115,15 @@ impl Resolver {
                 Err(why) => failure = Some(why),
             }
         }
-        let name = name.escape_debug();
         Err(match failure {
-            Some(why) => format!("lookup {name} on {why}"),
-            None => format!("lookup {name}: no such host"),
+            Some(why) => LookupError::Failed(name.to_owned(), why),
+            None => LookupError::NotFound(name.to_owned()),
         })
     }
 
     /// The targets of the PTR records of a name.
-    pub(crate) fn pointers(&self, name: &str) -> Result<Vec<String>, String> {
-        let name = Name::new(name).map_err(|error| error.to_string())?;
+    pub(crate) fn pointers(&self, name: &str) -> Result<Vec<String>, LookupError> {
+        let name = Name::new(name).map_err(LookupError::InvalidName)?;
         self.ask_any(&name, TYPE::PTR, |answer| {
             let targets = answer.answers.iter().filter_map(|record| match &record.rdata {
                 RData::PTR(target) => Some(target.to_string()),
@@ -98,6 +131,7 @@ impl Resolver {
             });
             Ok(targets.collect())
         })
+        .map_err(LookupError::ReverseFailed)
     }
 
     /// The name alone and in each search domain, in the order of resolv.conf(5).
@@ -120,19 +154,16 @@ impl Resolver {
         name: &Name<'_>,
         kind: TYPE,
         read: ReadAnswer<T>,
-    ) -> Result<Vec<T>, String> {
-        let mut failure = String::new();
+    ) -> Result<Vec<T>, ServerFailure> {
+        let mut failure = None;
         // The limit is that of resolv.conf(5).
         for server in (0..self.settings.attempts.clamp(1, 5)).flat_map(|_| &self.servers) {
-            failure = match self.ask(*server, name, kind, read) {
+            match self.ask(*server, name, kind, read) {
                 Ok(records) => return Ok(records),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    format!("{server}: i/o timeout")
-                }
-                Err(error) => format!("{server}: {}", go::system_words(&error)),
-            };
+                Err(error) => failure = Some(ServerFailure { server: *server, error }),
+            }
         }
-        Err(failure)
+        Err(failure.expect("a resolver has at least one server"))
     }
 
     fn ask<T>(

@@ -3,14 +3,14 @@
 use std::fs;
 use std::net::IpAddr;
 
-use crate::resolver::Resolver;
+use crate::resolver::{LookupError, Resolver};
 
 /// The names of an address in `/etc/hosts`, or else in DNS, as Go finds them. This blocks.
 ///
 /// # Errors
 ///
 /// When no name server answers.
-pub fn reverse_names(address: IpAddr) -> Result<Vec<String>, String> {
+pub fn reverse_names(address: IpAddr) -> Result<Vec<String>, LookupError> {
     // The file is optional.
     let hosts = fs::read("/etc/hosts").unwrap_or_default();
     let names = in_hosts(&String::from_utf8_lossy(&hosts), address);

@@ -37,8 +37,8 @@ impl Error {
         Self::Open { path: path.to_owned(), why: go::system_words(error) }
     }
 
-    pub(crate) fn content(path: &Path, why: impl Into<String>) -> Self {
-        Self::Content { path: path.to_owned(), why: why.into() }
+    pub(crate) fn content(path: &Path, why: impl ToString) -> Self {
+        Self::Content { path: path.to_owned(), why: why.to_string() }
     }
 
     pub(crate) fn pem(path: &Path, what: &str, error: &pem::Error) -> Self {

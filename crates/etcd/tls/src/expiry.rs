@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::CertificateDer;
 
-use crate::x509::Certificate;
+use crate::x509::{Certificate, CertificateSyntaxError};
 use crate::{Connector, Error, Settings, read};
 
 /// The end of a certificate's validity.
@@ -42,11 +42,11 @@ impl Expiry {
         Self::of_all(connection.peer_certificates().unwrap_or_default()).map_err(io::Error::other)
     }
 
-    fn of_all(certificates: &[CertificateDer<'_>]) -> Result<Vec<Self>, String> {
+    fn of_all(certificates: &[CertificateDer<'_>]) -> Result<Vec<Self>, CertificateSyntaxError> {
         certificates.iter().map(|der| Self::of(der)).collect()
     }
 
-    fn of(der: &[u8]) -> Result<Self, String> {
+    fn of(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
         let certificate = Certificate::read(der)?;
         let since_epoch = Duration::from_secs(certificate.not_after().as_secs());
         let common_name = certificate.common_name().to_owned();

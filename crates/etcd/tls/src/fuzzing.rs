@@ -15,7 +15,7 @@ pub fn verify(
     trusted: &[Vec<u8>],
     host: &str,
     now: UnixTime,
-) -> Result<String, String> {
+) -> Result<String, Box<dyn std::error::Error>> {
     let read_all = |all: &[Vec<u8>]| {
         all.iter().map(|der| Certificate::read(der)).collect::<Result<Vec<_>, _>>()
     };
@@ -24,7 +24,7 @@ pub fn verify(
     assert!(!certificate.title().is_empty(), "the log can name every certificate");
     let usage = if host.is_empty() { Usage::Client } else { Usage::Server(host) };
     let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-    authorities.verify(certificate, others, usage, now, algorithms).map_err(|error| error.why)?;
+    authorities.verify(certificate, others, usage, now, algorithms)?;
     Ok(certificate.common_name().to_owned())
 }
 

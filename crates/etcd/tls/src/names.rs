@@ -26,7 +26,7 @@ impl Names {
     ///
     /// When the certificate is malformed. The error is in Go's words.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
-        Certificate::read(certificate).map(|certificate| Self::from(&certificate))
+        Ok(Self::from(&Certificate::read(certificate).map_err(|error| error.to_string())?))
     }
 }
 

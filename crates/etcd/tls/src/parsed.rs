@@ -20,7 +20,7 @@ impl ParsedCertificate {
     ///
     /// When it is malformed.
     pub fn from_der(der: &[u8]) -> Result<Self, String> {
-        Certificate::read(der).map(Self)
+        Certificate::read(der).map(Self).map_err(|error| error.to_string())
     }
 
     /// Parses the certificates in a PEM file. There is at least one.

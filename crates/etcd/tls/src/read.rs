@@ -52,14 +52,17 @@ fn with_key(
     pair: &Pair,
     provider: &CryptoProvider,
 ) -> Result<Arc<SingleCertAndKey>, Error> {
-    let wrong = |why| Error::content(&pair.certificate, why);
-    let own = Certificate::read(&certificates[0]).map_err(wrong)?;
+    let own = Certificate::read(&certificates[0])
+        .map_err(|why| Error::content(&pair.certificate, why))?;
     // A file with both is read once, because a renewal can replace it at any time.
     let text = if pair.key == pair.certificate { text } else { bytes(&pair.key)? };
     let key = private_key(&pair.key, &text, provider)?;
     // `rustls` has the same check, but it cannot read certificates of version 1.
     if key.public_key().is_some_and(|key| key.as_ref() != own.key_der()) {
-        return Err(wrong("tls: private key does not match public key".to_owned()));
+        return Err(Error::content(
+            &pair.certificate,
+            "tls: private key does not match public key",
+        ));
     }
     Ok(Arc::new(CertifiedKey::new(certificates, key).into()))
 }

@@ -11,7 +11,9 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Signatu
 
 use crate::parsed::hex;
 use crate::revocations::Revocations;
-use crate::x509::{self, Authorities, Certificate, Problem, Usage, Version};
+use crate::x509::{
+    self, Authorities, Certificate, CertificateSyntaxError, Problem, Usage, Version,
+};
 use crate::{Allowed, Error, Names, Settings, read};
 
 /// A refused certificate, and the reason.
@@ -143,7 +145,7 @@ impl Rules {
         usage: Usage<'_>,
         now: UnixTime,
     ) -> Result<(), (Fault, Box<Refused>)> {
-        let malformed = |why: String| {
+        let malformed = |why: CertificateSyntaxError| {
             let whose = match usage {
                 Usage::Client => "client certificate",
                 Usage::Server(_) | Usage::AnyServer => "certificate from server",

@@ -23,6 +23,7 @@
 mod certificate;
 mod chain;
 mod constraints;
+mod error;
 mod hosts;
 mod keys;
 mod names;
@@ -33,6 +34,7 @@ mod signature;
 
 pub(crate) use self::certificate::{Certificate, significant};
 pub(crate) use self::chain::{Authorities, Problem, Usage};
+pub(crate) use self::error::CertificateSyntaxError;
 pub(crate) use self::reader::{Reader, SEQUENCE};
 pub(crate) use self::rsa::SmallKeys;
 pub(crate) use self::signature::{Version, schemes, verify_handshake};

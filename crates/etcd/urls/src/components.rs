@@ -39,12 +39,39 @@ enum Component {
     Zone,
 }
 
+/// Why a URL cannot be parsed. The messages are Go's.
+#[derive(Debug, thiserror::Error)]
+enum UrlSyntaxError {
+    #[error("net/url: invalid control character in URL")]
+    ControlCharacter,
+    #[error("first path segment in URL cannot contain colon")]
+    ColonInFirstSegment,
+    #[error("missing protocol scheme")]
+    MissingScheme,
+    #[error("invalid IP-literal")]
+    InvalidIpLiteral,
+    #[error("missing ']' in host")]
+    MissingBracket,
+    #[error("invalid host: ParseAddr({0:?}): unable to parse IP")]
+    InvalidIp(String),
+    #[error("invalid port {0:?} after host")]
+    InvalidPort(String),
+    #[error("net/url: invalid userinfo")]
+    InvalidUser,
+    #[error("invalid URL escape {0:?}")]
+    InvalidEscape(String),
+    #[error("invalid character {0:?} in host name")]
+    InvalidHostCharacter(String),
+    #[error("invalid UTF-8 in {0:?}")]
+    InvalidUtf8(String),
+}
+
 impl Components {
     pub(super) fn of(text: &str) -> Result<Self, BadUrl> {
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
         let syntax = |url: &str| {
             let url = url.to_owned();
-            |why| BadUrl::Syntax { url, why }
+            |why: UrlSyntaxError| BadUrl::Syntax { url, why: why.to_string() }
         };
         let mut components = Self::without_fragment(url).map_err(syntax(url))?;
         if !fragment.is_empty() {
@@ -55,15 +82,15 @@ impl Components {
         Ok(components)
     }
 
-    fn without_fragment(url: &str) -> Result<Self, String> {
+    fn without_fragment(url: &str) -> Result<Self, UrlSyntaxError> {
         if url.contains(|c: char| c.is_ascii_control()) {
-            return Err("net/url: invalid control character in URL".to_owned());
+            return Err(UrlSyntaxError::ControlCharacter);
         }
         let (scheme, rest) = split_scheme(url)?;
         let scheme = scheme.to_ascii_lowercase();
         let (rest, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
         if scheme.is_empty() && rest.split('/').next().is_some_and(|first| first.contains(':')) {
-            return Err("first path segment in URL cannot contain colon".to_owned());
+            return Err(UrlSyntaxError::ColonInFirstSegment);
         }
         let mut text = if scheme.is_empty() { String::new() } else { format!("{scheme}:") };
         let mut host = String::new();
@@ -99,12 +126,12 @@ impl Components {
 }
 
 /// The scheme, and what follows its colon.
-fn split_scheme(url: &str) -> Result<(&str, &str), String> {
+fn split_scheme(url: &str) -> Result<(&str, &str), UrlSyntaxError> {
     for (at, c) in url.char_indices() {
         match c {
             'a'..='z' | 'A'..='Z' => {}
             '0'..='9' | '+' | '-' | '.' if at > 0 => {}
-            ':' if at == 0 => return Err("missing protocol scheme".to_owned()),
+            ':' if at == 0 => return Err(UrlSyntaxError::MissingScheme),
             ':' => return Ok((&url[..at], &url[at + 1..])),
             _ => break,
         }
@@ -113,11 +140,11 @@ fn split_scheme(url: &str) -> Result<(&str, &str), String> {
 }
 
 /// Reads a host with its port, without the escapes.
-fn read_host(scheme: &str, text: &str) -> Result<String, String> {
+fn read_host(scheme: &str, text: &str) -> Result<String, UrlSyntaxError> {
     match text.rfind('[') {
         None => {}
         Some(0) => return read_literal(&text[1..]),
-        Some(_) => return Err("invalid IP-literal".to_owned()),
+        Some(_) => return Err(UrlSyntaxError::InvalidIpLiteral),
     }
     let is_strict = matches!(scheme, "http" | "https");
     let colon = if is_strict { text.find(':') } else { text.rfind(':') };
@@ -126,40 +153,41 @@ fn read_host(scheme: &str, text: &str) -> Result<String, String> {
 }
 
 /// Reads an IPv6 address, whose opening bracket the caller has removed.
-fn read_literal(text: &str) -> Result<String, String> {
-    let (address, port) = text.rsplit_once(']').ok_or("missing ']' in host")?;
+fn read_literal(text: &str) -> Result<String, UrlSyntaxError> {
+    let (address, port) = text.rsplit_once(']').ok_or(UrlSyntaxError::MissingBracket)?;
     check_port(port)?;
     let (address, zone) = address.split_at(address.find("%25").unwrap_or(address.len()));
     let address = unescaped(address, Component::Host)?;
     let zone = unescaped(zone, Component::Zone)?;
     if address.parse::<Ipv4Addr>().is_ok() && zone.is_empty() {
-        return Err("invalid IP-literal".to_owned());
+        return Err(UrlSyntaxError::InvalidIpLiteral);
     }
     // The zone begins with its percent sign.
     if address.parse::<Ipv6Addr>().is_err() || zone.len() == 1 {
         let host = format!("{address}{zone}");
-        return Err(format!("invalid host: ParseAddr({host:?}): unable to parse IP"));
+        return Err(UrlSyntaxError::InvalidIp(host));
     }
     Ok(format!("[{address}{zone}]{port}"))
 }
 
 /// Checks what follows a host: nothing, or a colon and digits.
-fn check_port(port: &str) -> Result<(), String> {
+fn check_port(port: &str) -> Result<(), UrlSyntaxError> {
     let is_port = match port.strip_prefix(':') {
         Some(digits) => digits.bytes().all(|digit| digit.is_ascii_digit()),
         None => port.is_empty(),
     };
-    if is_port { Ok(()) } else { Err(format!("invalid port {port:?} after host")) }
+    if is_port { Ok(()) } else { Err(UrlSyntaxError::InvalidPort(port.to_owned())) }
 }
 
 /// A user's name, perhaps with a password, as Go writes it.
-fn rewritten_user(user: &str) -> Result<String, String> {
+fn rewritten_user(user: &str) -> Result<String, UrlSyntaxError> {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(c);
     if !user.chars().all(is_valid) {
-        return Err("net/url: invalid userinfo".to_owned());
+        return Err(UrlSyntaxError::InvalidUser);
     }
-    let rewritten =
-        |text| Ok::<_, String>(escaped(&unescaped(text, Component::User)?, Component::User));
+    let rewritten = |text| {
+        Ok::<_, UrlSyntaxError>(escaped(&unescaped(text, Component::User)?, Component::User))
+    };
     match user.split_once(':') {
         Some((name, password)) => Ok(format!("{}:{}", rewritten(name)?, rewritten(password)?)),
         None => rewritten(user),
@@ -167,21 +195,21 @@ fn rewritten_user(user: &str) -> Result<String, String> {
 }
 
 /// A path or a fragment as Go writes it: unchanged if it was written in a valid way.
-fn rewritten(text: &str, component: Component) -> Result<String, String> {
+fn rewritten(text: &str, component: Component) -> Result<String, UrlSyntaxError> {
     let plain = unescaped(text, component)?;
     let is_valid = |byte| needs_no_escape(byte, component) || b"!$&'()*+,;=:@[]%".contains(&byte);
     Ok(if text.bytes().all(is_valid) { text.to_owned() } else { escaped(&plain, component) })
 }
 
 /// The text with its escapes resolved.
-fn unescaped(text: &str, component: Component) -> Result<String, String> {
+fn unescaped(text: &str, component: Component) -> Result<String, UrlSyntaxError> {
     let mut bytes = Vec::new();
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         if c == '%' {
             let wrong = || {
                 let escape: String = rest.chars().take(3).collect();
-                format!("invalid URL escape {escape:?}")
+                UrlSyntaxError::InvalidEscape(escape)
             };
             let digits = rest.get(1..3).filter(|two| two.bytes().all(|d| d.is_ascii_hexdigit()));
             let byte = digits.and_then(|two| u8::from_str_radix(two, 16).ok()).ok_or_else(wrong)?;
@@ -201,13 +229,13 @@ fn unescaped(text: &str, component: Component) -> Result<String, String> {
         }
         let is_host = matches!(component, Component::Host | Component::Zone);
         if is_host && c.is_ascii() && !needs_no_escape(c as u8, component) {
-            return Err(format!("invalid character {:?} in host name", c.to_string()));
+            return Err(UrlSyntaxError::InvalidHostCharacter(c.to_string()));
         }
         bytes.extend(c.encode_utf8(&mut [0; 4]).bytes());
         rest = &rest[c.len_utf8()..];
     }
     // Go accepts any bytes. Here, host names and paths must be valid UTF-8.
-    String::from_utf8(bytes).map_err(|_| format!("invalid UTF-8 in {text:?}"))
+    String::from_utf8(bytes).map_err(|_| UrlSyntaxError::InvalidUtf8(text.to_owned()))
 }
 
 /// The text with escapes where they are needed.

@@ -142,7 +142,9 @@ async fn log_in(
     let Settings { connector, checks_host, .. } = settings;
     let mut login = settings.login.clone();
     let password = settings.password.read(host);
-    if let Some(password) = password.map_err(|why| Fault::new(FaultKind::Refused, why))? {
+    if let Some(password) =
+        password.map_err(|why| Fault::new(FaultKind::Refused, why.to_string()))?
+    {
         login.password(password);
     }
     let mut details = Vec::new();

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::url::Host;
 
@@ -16,12 +16,12 @@ pub(crate) enum Password {
 
 impl Password {
     /// The present password for a host. A file is read each time, so that it can be replaced.
-    pub(crate) fn read(&self, host: &Host) -> Result<Option<Vec<u8>>, String> {
+    pub(crate) fn read(&self, host: &Host) -> Result<Option<Vec<u8>>, UnreadablePassword> {
         match self {
             Self::Fixed(password) => Ok(password.clone()),
             Self::File(path) => {
-                let mut password =
-                    go::read_input(path).map_err(|error| unreadable(path, &error))?;
+                let mut password = go::read_input(path)
+                    .map_err(|error| UnreadablePassword { path: path.clone(), error })?;
                 while matches!(password.last(), Some(b'\r' | b'\n')) {
                     password.pop();
                 }
@@ -34,7 +34,8 @@ impl Password {
                     tracing::warn!(?path, "ignored a password file without mode 0600");
                     return Ok(None);
                 }
-                let text = go::read_input(path).map_err(|error| unreadable(path, &error))?;
+                let text = go::read_input(path)
+                    .map_err(|error| UnreadablePassword { path: path.clone(), error })?;
                 let (text, port) = (String::from_utf8_lossy(&text), host.port.to_string());
                 let names = [Some(&*host.name), host.socket().map(|_| "localhost")];
                 let mut names = names.into_iter().flatten();
@@ -44,8 +45,12 @@ impl Password {
     }
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> String {
-    format!("the journal's password cannot be read from {}: {error}", path.display())
+/// A password file cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("the journal's password cannot be read from {}: {error}", .path.display())]
+pub(crate) struct UnreadablePassword {
+    path: PathBuf,
+    error: std::io::Error,
 }
 
 /// The password in the first line `host:port:database:user:password` that matches.

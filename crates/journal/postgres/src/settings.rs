@@ -57,7 +57,7 @@ impl Settings {
         password_file: Option<&Path>,
         environment: Environment<'_>,
     ) -> Result<Self, BadSettings> {
-        let url = Url::parse(url, environment).map_err(BadSettings::Url)?;
+        let url = Url::parse(url, environment).map_err(|why| BadSettings::Url(why.to_string()))?;
         if cluster.is_empty() || cluster.len() > CLUSTER_BYTES_MAX || cluster.contains('\0') {
             return Err(BadSettings::Cluster);
         }
@@ -83,7 +83,7 @@ impl Settings {
                 }
             }
         };
-        password.read(&url.hosts[0]).map_err(BadSettings::Password)?;
+        password.read(&url.hosts[0]).map_err(|why| BadSettings::Password(why.to_string()))?;
         let connect_timeout =
             match url.value("connect_timeout").map(|one| one.trim().parse::<i32>()) {
                 None => CONNECT_TIMEOUT,

@@ -90,15 +90,37 @@ pub fn redact(url: &str) -> String {
     Url::parse(url, &|_| None).map_or_else(|_| "(malformed URL)".to_owned(), |url| url.to_string())
 }
 
+/// Why a URL cannot be parsed. No message repeats its text, which may contain a password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PostgresUrlError {
+    #[error("it must begin with postgres:// or postgresql://")]
+    Scheme,
+    #[error("write / as %2F and ? as %3F in the password, and @ as %40 after it")]
+    UnescapedPassword,
+    #[error("parameter {number} is not NAME=VALUE with one of the names {names}")]
+    UnknownParameter { number: u32, names: String },
+    #[error("there must be one port, or one for each host")]
+    PortCount,
+    #[error("{name} must be UTF-8 without a zero byte")]
+    InvalidText { name: &'static str },
+    #[error("each port must be from 1 to 65535")]
+    InvalidPort,
+    #[error("each host must be a name, an address, or the folder of a Unix socket")]
+    InvalidHost,
+}
+
 impl Url {
     /// Reads a URL. The environment supplies the parameters that it lacks.
-    pub(crate) fn parse(text: &str, environment: Environment<'_>) -> Result<Self, String> {
+    pub(crate) fn parse(
+        text: &str,
+        environment: Environment<'_>,
+    ) -> Result<Self, PostgresUrlError> {
         let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
-        let rest = rest.ok_or("it must begin with postgres:// or postgresql://")?;
+        let rest = rest.ok_or(PostgresUrlError::Scheme)?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         // A parser that accepts these would take a part of the password for a host or a database.
         if login.contains(['/', '?']) {
-            return Err("write / as %2F and ? as %3F in the password, and @ as %40 after it".into());
+            return Err(PostgresUrlError::UnescapedPassword);
         }
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -120,9 +142,7 @@ impl Url {
                 None if WITHOUT_EFFECT.contains(&name) => {}
                 None => {
                     let names = PARAMETERS.map(|(name, _)| name).join(", ");
-                    return Err(format!(
-                        "parameter {number} is not NAME=VALUE with one of the names {names}"
-                    ));
+                    return Err(PostgresUrlError::UnknownParameter { number, names });
                 }
             }
         }
@@ -146,13 +166,13 @@ impl Url {
     }
 
     /// One port applies to all hosts.
-    fn take_hosts(&mut self) -> Result<Vec<Host>, String> {
+    fn take_hosts(&mut self) -> Result<Vec<Host>, PostgresUrlError> {
         let addresses = self.value("hostaddr").map(str::to_owned);
         let names = self.values.remove("host").or_else(|| addresses.clone()).unwrap_or_default();
         let ports = self.values.remove("port").unwrap_or_default();
         let (ports, count): (Vec<_>, _) = (ports.split(',').collect(), names.split(',').count());
         if ports.len() != 1 && ports.len() != count {
-            return Err("there must be one port, or one for each host".to_owned());
+            return Err(PostgresUrlError::PortCount);
         }
         let mut addresses = addresses.iter().flat_map(|all| all.split(','));
         let hosts = names.split(',').zip(ports.into_iter().cycle());
@@ -163,10 +183,10 @@ impl Url {
         self.values.get(name).map(String::as_str)
     }
 
-    fn set(&mut self, name: &'static str, encoded: &str) -> Result<(), String> {
+    fn set(&mut self, name: &'static str, encoded: &str) -> Result<(), PostgresUrlError> {
         let value = percent_decode_str(encoded).decode_utf8().ok();
         let value = value.filter(|value| !value.contains('\0'));
-        let value = value.ok_or_else(|| format!("{name} must be UTF-8 without a zero byte"))?;
+        let value = value.ok_or(PostgresUrlError::InvalidText { name })?;
         if !value.is_empty() {
             self.values.insert(name, value.into_owned());
         }
@@ -175,14 +195,14 @@ impl Url {
 }
 
 impl Host {
-    fn new(name: &str, port: &str, address: Option<&str>) -> Result<Self, String> {
+    fn new(name: &str, port: &str, address: Option<&str>) -> Result<Self, PostgresUrlError> {
         let name = if name.is_empty() { DEFAULT_SOCKET_FOLDER } else { name };
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._:".contains(letter);
         if !name.starts_with('/') && !name.chars().all(is_plain) {
-            return Err(BAD_HOST.to_owned());
+            return Err(PostgresUrlError::InvalidHost);
         }
         let port = if port.is_empty() { Some(DEFAULT_PORT) } else { port.parse::<u16>().ok() };
-        let port = port.filter(|port| *port > 0).ok_or("each port must be from 1 to 65535")?;
+        let port = port.filter(|port| *port > 0).ok_or(PostgresUrlError::InvalidPort)?;
         let address = address.filter(|address| !address.is_empty()).map(str::to_owned);
         Ok(Self { name: name.to_owned(), port, address })
     }
@@ -194,16 +214,14 @@ impl Host {
     }
 }
 
-const BAD_HOST: &str = "each host must be a name, an address, or the folder of a Unix socket";
-
 /// The host and the port in `host:port` or `[address]:port`. Both may be empty.
-fn split_port(text: &str) -> Result<(&str, &str), String> {
+fn split_port(text: &str) -> Result<(&str, &str), PostgresUrlError> {
     let Some(rest) = text.strip_prefix('[') else {
         return Ok(text.split_once(':').unwrap_or((text, "")));
     };
-    let (address, rest) = rest.split_once(']').ok_or(BAD_HOST)?;
+    let (address, rest) = rest.split_once(']').ok_or(PostgresUrlError::InvalidHost)?;
     let port = if rest.is_empty() { Some(rest) } else { rest.strip_prefix(':') };
-    Ok((address, port.ok_or(BAD_HOST)?))
+    Ok((address, port.ok_or(PostgresUrlError::InvalidHost)?))
 }
 
 impl fmt::Display for Url {
@@ -291,7 +309,7 @@ mod tests {
             "postgres://one?password=a&secret=b",
         ];
         for text in malformed {
-            let why = Url::parse(text, &|_| None).err().expect(text);
+            let why = Url::parse(text, &|_| None).err().expect(text).to_string();
             assert!(!why.contains("secret"), "{why}");
             assert_eq!(redact(text), "(malformed URL)");
         }
@@ -304,7 +322,8 @@ mod tests {
             let mut rng = fastrand::Rng::with_seed(seed);
             let password: String = (0..5).map(|_| parts[rng.usize(..parts.len())]).collect();
             let text = format!("postgres://a:{password}@one/b?sslmode=require");
-            let shown = Url::parse(&text, &|_| None).map_or_else(|why| why, |url| url.to_string());
+            let shown = Url::parse(&text, &|_| None)
+                .map_or_else(|why| why.to_string(), |url| url.to_string());
             assert!(!shown.contains("secret"), "{text}: {shown}");
         }
     }

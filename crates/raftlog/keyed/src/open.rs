@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use home::{Fault, Home, Watermark, sync_below};
 use raftlog::{Identity, Marker};
-use units::{HardState, Index, Position};
+use units::{HardState, Index, Position, Term};
 
 use crate::codec::{self, Generation};
 use crate::contents::Contents;
@@ -137,22 +137,42 @@ fn entries(store: &impl Store, files: &Path, facts: &Facts) -> Result<Contents, 
     Ok(contents)
 }
 
+/// Why the stored entries, marker and hard state do not form a log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InconsistentRecords {
+    #[error("entries {first} to {last} are missing")]
+    EntriesMissing { first: Index, last: Index },
+    #[error("entry {index} does not have the term {term} of its commit")]
+    TermMismatch { index: Index, term: Term },
+    #[error("the log ends at {last}, but entries up to {commit} were committed")]
+    CommittedEntriesMissing { last: Index, commit: Index },
+    #[error("the log ends at {last}, before its marker at {marker}")]
+    EndsBeforeMarker { last: Index, marker: Index },
+}
+
 /// Checks the entries against the marker and the hard state.
-fn check(contents: &Contents, marker: &Marker, hard_state: HardState) -> Result<(), String> {
+fn check(
+    contents: &Contents,
+    marker: &Marker,
+    hard_state: HardState,
+) -> Result<(), InconsistentRecords> {
     let Position { term, index } = marker.position;
     let (first, last) = (contents.first(), contents.last().index);
     if first > index.next() {
-        return Err(format!("entries {} to {} are missing", index.next(), first.previous()));
+        return Err(InconsistentRecords::EntriesMissing {
+            first: index.next(),
+            last: first.previous(),
+        });
     }
     if last < index {
-        return Err(format!("the log ends at {last}, before its marker at {index}"));
+        return Err(InconsistentRecords::EndsBeforeMarker { last, marker: index });
     }
     if contents.term(index).is_some_and(|held| held != term) {
-        return Err(format!("entry {index} does not have the term {term} of its commit"));
+        return Err(InconsistentRecords::TermMismatch { index, term });
     }
     if hard_state.commit > last {
         let commit = hard_state.commit;
-        return Err(format!("the log ends at {last}, but entries up to {commit} were committed"));
+        return Err(InconsistentRecords::CommittedEntriesMissing { last, commit });
     }
     Ok(())
 }

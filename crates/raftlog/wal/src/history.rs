@@ -9,6 +9,19 @@ use units::{HardState, Index, Position, Term};
 use crate::contents::Contents;
 use crate::replay::Item;
 
+/// Why the stored entries, marker and hard state do not form a log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InconsistentSegments {
+    #[error("entries {first} to {last} are missing")]
+    EntriesMissing { first: Index, last: Index },
+    #[error("entry {index} does not have the term {term} of its commit")]
+    TermMismatch { index: Index, term: Term },
+    #[error("the log ends at {last}, but entries up to {commit} were committed")]
+    CommittedEntriesMissing { last: Index, commit: Index },
+    #[error("there is no marker to start from: segments are missing")]
+    NoMarker,
+}
+
 /// Builds the log that the items describe. Returns it with the marker to start from: the newest one
 /// that is not above the commit index. An error says what is missing.
 ///
@@ -17,7 +30,7 @@ use crate::replay::Item;
 pub(crate) fn assemble(
     items: &[Item],
     hard_state: HardState,
-) -> Result<(Contents, Marker), String> {
+) -> Result<(Contents, Marker), InconsistentSegments> {
     let counts = |marker: &Marker| marker.position.index <= hard_state.commit;
     let markers = items.iter().filter_map(|item| match item {
         Item::Marker(marker) => Some(&**marker),
@@ -26,7 +39,7 @@ pub(crate) fn assemble(
     let Some(marker) =
         markers.filter(|marker| counts(marker)).max_by_key(|marker| marker.position.index)
     else {
-        return Err("there is no marker to start from: segments are missing".to_owned());
+        return Err(InconsistentSegments::NoMarker);
     };
     let mut contents = Contents::empty(Position::default());
     for item in items {
@@ -50,14 +63,17 @@ pub(crate) fn assemble(
     }
     let (first, last) = (contents.first(), contents.last().index);
     if first > index.next() {
-        return Err(format!("entries {} to {} are missing", index.next(), first.previous()));
+        return Err(InconsistentSegments::EntriesMissing {
+            first: index.next(),
+            last: first.previous(),
+        });
     }
     if contents.term(index).is_some_and(|held| held != term) {
-        return Err(format!("entry {index} does not have the term {term} of its commit"));
+        return Err(InconsistentSegments::TermMismatch { index, term });
     }
     if hard_state.commit > last {
         let commit = hard_state.commit;
-        return Err(format!("the log ends at {last}, but entries up to {commit} were committed"));
+        return Err(InconsistentSegments::CommittedEntriesMissing { last, commit });
     }
     Ok((contents, marker.clone()))
 }

@@ -5,6 +5,7 @@
 
 mod current;
 mod duty;
+mod error;
 mod mounts;
 mod problems;
 mod restore;
@@ -15,5 +16,6 @@ mod target_state;
 
 pub use current::CurrentSchedule;
 pub(crate) use current::{check_new_target, older_than};
+pub use error::BackupTaskError;
 pub use restore::{check_flags, has_any, is_repeated, must_restore, restore, restore_point};
 pub use target::{is_snapshot, open, open_to_restore};

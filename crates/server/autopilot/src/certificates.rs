@@ -119,7 +119,9 @@ pub fn wanted_profile(
     config: &Config,
 ) -> Result<CertificateProfile, EnrolmentError> {
     let cache = directory.cache();
-    let config = config.with_live_settings(&cache.settings).map_err(EnrolmentError::Unavailable)?;
+    let config = config
+        .with_live_settings(&cache.settings)
+        .map_err(|why| EnrolmentError::Unavailable(why.to_string()))?;
     let has_unique_serials = cache.has_unique_serials;
     Ok(CertificateProfile { has_unique_serials, ..profile(&config, &directory.credential()?)? })
 }

@@ -35,7 +35,9 @@ pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
     for round in 1..=ROUNDS {
         match mark(pilot, id).await? {
             Ok(()) => break,
-            Err(why) if round == ROUNDS => return Err(Status::failed_precondition(why)),
+            Err(why) if round == ROUNDS => {
+                return Err(Status::failed_precondition(why.to_string()));
+            }
             Err(_) => sleep(pilot.config.election_timeout / 2).await,
         }
     }
@@ -59,8 +61,18 @@ pub(crate) async fn undo(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
     undone.await
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "stopping member {id} would cost the quorum: of {voters} voters, only {serving} would serve"
+)]
+struct QuorumAtRisk {
+    id: NodeId,
+    voters: usize,
+    serving: usize,
+}
+
 /// The inner error says that the other voters would be no quorum.
-async fn mark(pilot: &Pilot, id: NodeId) -> Result<Result<(), String>, Status> {
+async fn mark(pilot: &Pilot, id: NodeId) -> Result<Result<(), QuorumAtRisk>, Status> {
     let mut answers = pilot.ask_all(Question::Probe(())).await;
     answers.retain(|_, answer| *answer != Answer::Probe(ProbeReport::Late.into()));
     let marked = pilot.change(|registry, members| {
@@ -69,11 +81,11 @@ async fn mark(pilot: &Pilot, id: NodeId) -> Result<Result<(), String>, Status> {
             |it: NodeId| it != id && answers.contains_key(&it) && !registry.drained.contains(&it.0);
         if !members.is_majority(remains) {
             let voters = members.current.iter().filter(|(_, member)| !member.is_learner);
-            return Ok(Err(format!(
-                "stopping member {id} would cost the quorum: of {} voters, only {} would serve",
-                members.voters(),
-                voters.filter(|(id, _)| remains(**id)).count()
-            )));
+            return Ok(Err(QuorumAtRisk {
+                id,
+                voters: members.voters(),
+                serving: voters.filter(|(id, _)| remains(**id)).count(),
+            }));
         }
         registry.drained.retain(|it| *it != id.0 && members.current.contains_key(&NodeId(*it)));
         registry.drained.push(id.0);

@@ -246,7 +246,8 @@ impl Applicant {
         credential: Credential,
         data_dir: &Path,
     ) -> Result<Self, EnrolmentError> {
-        let timeline = recorded_timeline(data_dir).map_err(EnrolmentError::Unavailable)?;
+        let timeline = recorded_timeline(data_dir)
+            .map_err(|why| EnrolmentError::Unavailable(why.to_string()))?;
         let (cluster, proofs) =
             (Lineage::read(data_dir).map(|it| it.cluster), directory.proofs(&credential));
         Ok(Self { credential, cluster, timeline, proofs })

@@ -3,7 +3,7 @@
 //!
 //! Timelines do not cover a backup from before the first timeline.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use config::Config;
@@ -71,22 +71,39 @@ pub async fn find_restored(
     Some((url, other.timeline.or(other.cluster.parse().ok())?))
 }
 
+/// A peer runs another cluster than the one in this machine's data directory.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{url} runs cluster {other}, but this machine has data of cluster {own}; to join, stop this \
+     member, move {} away, and start it again; to keep this data, stop that cluster",
+    .member_dir.display()
+)]
+pub struct OtherCluster {
+    url: String,
+    other: String,
+    own: String,
+    member_dir: PathBuf,
+}
+
 /// Checks that these machines run no other cluster than that of the data directory.
 ///
 /// # Errors
 ///
 /// When one does.
-pub async fn check_same(directory: &MachineDir, data: &Path, peers: &[Url]) -> Result<(), String> {
+pub async fn check_same(
+    directory: &MachineDir,
+    data: &Path,
+    peers: &[Url],
+) -> Result<(), OtherCluster> {
     let Some(own) = Lineage::read(data) else { return Ok(()) };
     let others = other_clusters(directory, &own, peers).await;
     let Some((url, other)) = others.first() else { return Ok(()) };
-    Err(format!(
-        "{url} runs cluster {}, but this machine has data of cluster {}; to join, stop this \
-         member, move {} away, and start it again; to keep this data, stop that cluster",
-        other.cluster,
-        own.cluster,
-        data.join("member").display()
-    ))
+    Err(OtherCluster {
+        url: url.to_string(),
+        other: other.cluster.to_string(),
+        own: own.cluster.to_string(),
+        member_dir: data.join("member"),
+    })
 }
 
 /// Whether a machine's member has served with this data directory.
@@ -100,14 +117,14 @@ pub fn has_served(data: &Path) -> bool {
 /// # Errors
 ///
 /// When the directory cannot be read.
-pub fn is_force_repeated(data: &Path, previous_had_flag: bool) -> Result<bool, String> {
-    let record = RecoveryFiles::at(data).force().map_err(|error| error.to_string())?;
+pub fn is_force_repeated(data: &Path, previous_had_flag: bool) -> Result<bool, datadir::Error> {
+    let record = RecoveryFiles::at(data).force()?;
     Ok(lifecycle::force::is_command_repeated(previous_had_flag, &record))
 }
 
 /// The timeline of the data in this directory.
-pub(crate) fn recorded_timeline(data: &Path) -> Result<Timeline, String> {
-    Ok(RecoveryFiles::at(data).timeline().map_err(|error| error.to_string())?.timeline)
+pub(crate) fn recorded_timeline(data: &Path) -> Result<Timeline, datadir::Error> {
+    Ok(RecoveryFiles::at(data).timeline()?.timeline)
 }
 
 impl Greeting {

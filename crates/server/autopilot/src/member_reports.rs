@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use config::{Config, RECIPIENTS_FLAG};
 use futures_util::future::join_all;
+use lifecycle::discovery::NoResponse;
 use pki::{MachineDir, Variables, bundle};
 use serde::{Deserialize, Serialize};
 use state::Member;
@@ -79,7 +80,7 @@ pub(crate) struct ConnectedClient {
 }
 
 /// Each member with its report, or with the reason why there is none.
-pub(crate) type MemberReports = Vec<(Member, Result<MemberReport, String>)>;
+pub(crate) type MemberReports = Vec<(Member, Result<MemberReport, NoResponse>)>;
 
 #[derive(Deserialize, Serialize)]
 struct ReportRequest {
@@ -136,7 +137,7 @@ async fn all_within(
                 _ => status.message().to_owned(),
             })
         });
-        (member, report)
+        (member, report.map_err(NoResponse))
     };
     join_all(members.into_iter().map(ask)).await
 }
@@ -173,11 +174,12 @@ async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Sta
     // This catches up if possible. Without a quorum, the report still shows what the member uses.
     let is_behind = !pilot.has_quorum().await;
     listener_rules::apply(pilot);
-    let effective = pilot.effective_config().map_err(Status::internal)?;
+    let effective = pilot.effective_config().map_err(|why| Status::internal(why.to_string()))?;
     let (settings, now_seconds) = (effective.live_settings(), Some(from_now(Duration::ZERO)));
     let mut report = MemberReport { settings, now_seconds, is_behind, ..MemberReport::default() };
     if let Some(proposed) = &asked.proposed {
-        report.objection = check_settings(pilot, &effective, proposed).await.err();
+        report.objection =
+            check_settings(pilot, &effective, proposed).await.err().map(|why| why.to_string());
         report.proposed = pilot.config_with(proposed.clone()).ok().map(|it| it.live_settings());
     }
     let Ok(directory) = pilot.machine_dir() else { return Ok(report) };
@@ -227,21 +229,38 @@ async fn report(pilot: &Pilot, asked: ReportRequest) -> Result<MemberReport, Sta
     })
 }
 
+/// Why this member cannot run with proposed shared settings.
+#[derive(Debug, thiserror::Error)]
+enum UnusableSettings {
+    #[error(transparent)]
+    Invalid(#[from] config::SharedSettingError),
+    #[error(transparent)]
+    Certificates(#[from] pki::Error),
+    #[error("a quota of {quota} bytes would stop all writes, because {size} are in use")]
+    QuotaTooSmall { quota: u64, size: u64 },
+    #[error("the private key of {leaked} has leaked; use a new one")]
+    LeakedKey { leaked: String },
+    #[cfg(not(feature = "backups"))]
+    #[error("it was built without the feature `backups`")]
+    NoBackupFeature,
+    #[cfg(feature = "backups")]
+    #[error(transparent)]
+    BackupTarget(#[from] crate::backups::BackupTaskError),
+}
+
 /// Checks only what would change, so that one broken setting does not keep another from a fix.
 async fn check_settings(
     pilot: &Pilot,
     present: &Config,
     proposed: &Variables,
-) -> Result<(), String> {
+) -> Result<(), UnusableSettings> {
     let next = pilot.config_with(proposed.clone())?;
     let (before, after) = (present.live_settings(), next.live_settings());
     let size = pilot.handle.peek(|state| state.size());
     if let Some(quota) =
         next.quota_bytes.filter(|it| *it <= size && Some(*it) != present.quota_bytes)
     {
-        return Err(format!(
-            "a quota of {quota} bytes would stop all writes, because {size} are in use"
-        ));
+        return Err(UnusableSettings::QuotaTooSmall { quota, size });
     }
     if before["tls-san"] != after["tls-san"]
         && let (Ok(keyring), Ok(directory)) = (pilot.keyring(), pilot.machine_dir())
@@ -254,15 +273,15 @@ async fn check_settings(
         && let Some(leaked) =
             after[RECIPIENTS_FLAG].split(',').find(|it| state.leaked_recipients.contains(*it))
     {
-        return Err(format!("the private key of {leaked} has leaked; use a new one"));
+        return Err(UnusableSettings::LeakedKey { leaked: leaked.to_string() });
     }
     let has_changed = [RECIPIENTS_FLAG, "backup-target"].iter().any(|it| before[*it] != after[*it]);
     match next.cluster.autopilot.backups.filter(|_| has_changed) {
         None => Ok(()),
         #[cfg(feature = "backups")]
-        Some(backups) => crate::backups::check_new_target(pilot, backups).await,
+        Some(backups) => crate::backups::check_new_target(pilot, backups).await.map_err(Into::into),
         #[cfg(not(feature = "backups"))]
-        Some(_) => Err("it was built without the feature `backups`".to_owned()),
+        Some(_) => Err(UnusableSettings::NoBackupFeature),
     }
 }
 

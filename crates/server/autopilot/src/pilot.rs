@@ -168,11 +168,11 @@ impl Pilot {
     /// # Errors
     ///
     /// When the file system reports an error.
-    pub fn finish_force(&self) -> Result<(), String> {
+    pub fn finish_force(&self) -> Result<(), datadir::Error> {
         let files = RecoveryFiles::at(&self.config.data_dir);
         let finish =
             |stored| files.set_force(&ForceRecord { last_start: LastStart::WithoutFlag, ..stored });
-        files.force().and_then(finish).map_err(|error| error.to_string())
+        files.force().and_then(finish)
     }
 
     /// For how long this member has known this version of the registry.
@@ -287,11 +287,14 @@ impl Pilot {
     }
 
     /// The member's configuration, overridden by the shared settings.
-    pub(crate) fn effective_config(&self) -> Result<Config, String> {
+    pub(crate) fn effective_config(&self) -> Result<Config, config::SharedSettingError> {
         self.config_with(self.cluster().0.settings.clone())
     }
 
-    pub(crate) fn config_with(&self, mut settings: Variables) -> Result<Config, String> {
+    pub(crate) fn config_with(
+        &self,
+        mut settings: Variables,
+    ) -> Result<Config, config::SharedSettingError> {
         // A restore drill must not write to the original's target.
         settings.retain(|name, _| !name.starts_with("backup-") || self.is_registered());
         self.config.with_live_settings(&settings)

@@ -12,7 +12,8 @@ use axum::routing::{get, put};
 use config::Config;
 use futures_util::future::join_all;
 use host::Incident;
-use lifecycle::discovery::{ClusterReport, DiscoveryRound, Presence};
+use lifecycle::ForceHazard;
+use lifecycle::discovery::{ClusterReport, DiscoveryRound, NoResponse, Presence};
 use pki::MachineDir;
 use serde::{Deserialize, Serialize};
 use state::Member;
@@ -80,12 +81,34 @@ pub fn pages(pilot: &Pilot) -> Router {
         .with_state(pilot.clone())
 }
 
+/// Why the other machines cannot be looked up.
+#[derive(Debug, thiserror::Error)]
+pub enum DiscoveryError {
+    /// The machine directory cannot be read.
+    #[error(transparent)]
+    MachineDir(#[from] pki::Error),
+    /// The recorded timeline cannot be read.
+    #[error(transparent)]
+    DataDir(#[from] datadir::Error),
+}
+
+/// The cluster has not added this member. The message completes "waiting for".
+#[derive(Debug, thiserror::Error)]
+#[error("{contact} to add this member: {why}")]
+pub struct NotAdded {
+    contact: String,
+    why: String,
+}
+
 /// Asks all known machines at the same time.
 ///
 /// # Errors
 ///
 /// When the machine's list of peers cannot be read.
-pub async fn discover(config: &Config, connector: &Connector) -> Result<DiscoveryRound, String> {
+pub async fn discover(
+    config: &Config,
+    connector: &Connector,
+) -> Result<DiscoveryRound, DiscoveryError> {
     let (settings, patience) =
         (&config.cluster.autopilot, 2 * config.election_timeout + config.connect_timeout());
     let mut contacts = BTreeSet::from_iter(founders(config));
@@ -131,13 +154,16 @@ pub async fn until_excluded(pilot: &Pilot, connector: &Connector) {
 /// # Errors
 ///
 /// When one has, or as [`discover`].
-pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result<(), String> {
+pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result<(), ForceHazard> {
     for _ in 0..DOUBT_EVERY {
         // The stop of this member may have caused an election.
         sleep(config.election_timeout).await;
-        for (url, answer) in discover(config, connector).await?.answers {
+        let round = discover(config, connector).await;
+        for (url, answer) in
+            round.map_err(|error| ForceHazard::CheckFailed(error.to_string()))?.answers
+        {
             if matches!(answer, Ok(Presence::Running(report)) if report.has_quorum) {
-                return Err(format!("the cluster still works at {url}; omit --force-new-cluster"));
+                return Err(ForceHazard::QuorumExists(url));
             }
         }
     }
@@ -149,11 +175,15 @@ pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result
 /// # Errors
 ///
 /// What the member waits for, if it is not added.
-pub async fn enlist(config: &Config, connector: &Connector, contact: &str) -> Result<(), String> {
+pub async fn enlist(config: &Config, connector: &Connector, contact: &str) -> Result<(), NotAdded> {
     let request = (MEMBERS_PATH, Some(json(&own_member(config))));
     let answer = send(connector, contact, request, 2 * config.request_timeout()).await;
-    let answer = answer.and_then(|answer| answer.map_err(|status| status.message().to_owned()));
-    answer.map_err(|why| format!("{contact} to add this member: {why}"))
+    let why = match answer {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(status)) => status.message().to_owned(),
+        Err(NoResponse(why)) => why,
+    };
+    Err(NotAdded { contact: contact.to_owned(), why })
 }
 
 /// A contact for each address of the URL's host. Without any, the attempt reports the error.
@@ -171,11 +201,11 @@ async fn send<T: serde::de::DeserializeOwned>(
     contact: &str,
     (path, body): (&str, Option<String>),
     patience: Duration,
-) -> Result<Result<T, Status>, String> {
+) -> Result<Result<T, Status>, NoResponse> {
     let (url, address) = contact.split_once(AT).unwrap_or((contact, ""));
-    let url = &url.parse::<Url>().map_err(|error| error.to_string())?;
+    let url = &url.parse::<Url>().map_err(|error| NoResponse(error.to_string()))?;
     let contact = Contact { connector, url, address: address.parse().ok(), patience };
-    contact.send(path, body).await.map_err(|error| error.message)
+    contact.send(path, body).await.map_err(|error| NoResponse(error.message))
 }
 
 async fn report(pilot: &Pilot) -> Shown {

@@ -100,6 +100,20 @@ fn remaining_access(pilot: &Pilot, state: &CaState) -> Vec<String> {
     warnings.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect()
 }
 
+/// Why a CA rotation cannot start with the requested CAs.
+#[derive(Debug, thiserror::Error)]
+enum UnusableCa {
+    #[error(
+        "this cluster has your own client CA; pass its successor with --authority-cert and \
+         --authority-key, or use --force to generate one"
+    )]
+    SuccessorRequired,
+    #[error(transparent)]
+    Certificates(#[from] pki::Error),
+    #[error(transparent)]
+    Settings(#[from] config::SharedSettingError),
+}
+
 /// Returns what it has done about the leaks.
 async fn start(
     pilot: &Pilot,
@@ -109,14 +123,10 @@ async fn start(
     let leaks = Leaks::of(pilot, request).await?;
     let CaRotateRequest { certificate_pem, key_pem, .. } = request;
     let (state, directory) = (&present.state, pilot.machine_dir()?);
-    let prepare = || -> Result<Keyring, String> {
+    let prepare = || -> Result<Keyring, UnusableCa> {
         let is_given = !certificate_pem.is_empty() || !key_pem.is_empty();
         if !is_given && pki::is_external_ca(&state.current[0]) && !request.force {
-            return Err(
-                "this cluster has your own client CA; pass its successor with --authority-cert \
-                        and --authority-key, or use --force to generate one"
-                    .into(),
-            );
+            return Err(UnusableCa::SuccessorRequired);
         }
         let clients = is_given.then(|| Authority::adopt(certificate_pem, key_pem)).transpose()?;
         let next = Keyring::from(Authorities::generate(clients)?);
@@ -131,7 +141,7 @@ async fn start(
         }
         Ok(next)
     };
-    let next = prepare().map_err(Status::invalid_argument)?;
+    let next = prepare().map_err(|why| Status::invalid_argument(why.to_string()))?;
     let mut started = state.trusting(next.state.current.clone());
     // Release 0.1.4 drops this list when it stores a step, so the members would disagree.
     if pilot.can_exclude_leaks() {
@@ -313,7 +323,7 @@ fn described(
             delay(state, member, report).or(is_skewed.then_some(skew))
         };
         match report.as_ref().map(|it| (obstacle(it), it.uses_newest_cas)) {
-            Err(why) => add("member", &label(member), why, true),
+            Err(why) => add("member", &label(member), &why.0, true),
             Ok((Some(why), _)) => add("member", &label(member), why, true),
             Ok((None, false)) => add("member", &label(member), "is ready to reissue", false),
             Ok((None, true)) => {}

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use config::{AutoCompaction, Config, RECIPIENTS_FLAG};
+use lifecycle::discovery::NoResponse;
 use metrics::Page;
 use pki::{MachineDir, Variables};
 use proto::autopilotpb::{ConfigResponse, ConfigSetRequest, MemberSettings, Registry};
@@ -37,7 +38,9 @@ pub(crate) struct Proposal {
 ///
 /// When a name or a value is invalid.
 pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Result<(), Status> {
-    let config = base.with_live_settings(&settings).map_err(Status::invalid_argument)?;
+    let config = base
+        .with_live_settings(&settings)
+        .map_err(|why| Status::invalid_argument(why.to_string()))?;
     let quota = config.quota_bytes.map_or(-1, u64::cast_signed);
     registry.quota_bytes = settings.contains_key("quota-backend-bytes").then_some(quota);
     (registry.retention_ns, registry.retention_revisions) = match config.auto_compaction {
@@ -84,7 +87,9 @@ pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
             Ok(report) => {
                 message!(MemberSettings { name: label(&member), settings: report.settings })
             }
-            Err(error) => message!(MemberSettings { name: label(&member), error: error }),
+            Err(NoResponse(error)) => {
+                message!(MemberSettings { name: label(&member), error: error })
+            }
         });
     message!(ConfigResponse {
         members: members.collect(),
@@ -101,7 +106,8 @@ pub(crate) async fn propose(pilot: &Pilot, request: &ConfigSetRequest) -> Result
     }
     pilot.require_upgrade().await?;
     let present = pilot.cluster().0.settings.clone();
-    let next = edited(&pilot.config, &present, request).map_err(Status::invalid_argument)?;
+    let next = edited(&pilot.config, &present, request)
+        .map_err(|why| Status::invalid_argument(why.to_string()))?;
     let drops_any = present.keys().any(|name| !next.contains_key(name));
     let reports = member_reports::all(pilot, Some(&next)).await;
     for (member, report) in &reports {
@@ -162,12 +168,29 @@ fn current_flags(recorded: &Variables, own: &Variables, in_use: &[Variables]) ->
     names.into_iter().filter_map(current).collect()
 }
 
+/// Why a request to change the shared settings is invalid.
+#[derive(Debug, thiserror::Error)]
+enum SettingsEditError {
+    #[error(transparent)]
+    Invalid(#[from] config::SharedSettingError),
+    #[error("set {mode} and {retention} in one command")]
+    ModeWithoutRetention { mode: &'static str, retention: &'static str },
+    #[error("backup-target must be outside the data directory")]
+    TargetInDataDir,
+    #[error("backup-target must be an absolute path or a bucket's URL")]
+    RelativeTarget,
+    #[error("{name} needs a backup-target")]
+    NoTarget { name: String },
+    #[error("the settings must have at most {BYTES_MAX} bytes")]
+    TooLarge,
+}
+
 /// The settings after a request, in canonical form.
 fn edited(
     base: &Config,
     present: &Variables,
     request: &ConfigSetRequest,
-) -> Result<Variables, String> {
+) -> Result<Variables, SettingsEditError> {
     let ([mode, retention], mut changed) = (COMPACTION, request.set.clone());
     base.check_live_names(request.unset.iter())?;
     let unsets = |name: &str| request.unset.iter().any(|it| it == name);
@@ -179,7 +202,7 @@ fn edited(
         let effective = base.with_live_settings(&next)?.live_settings();
         changed.entry(mode.to_owned()).or_insert(effective[mode].clone());
     } else if changed.contains_key(mode) {
-        return Err(format!("set {mode} and {retention} in one command"));
+        return Err(SettingsEditError::ModeWithoutRetention { mode, retention });
     }
     config::check_retention(&changed)?;
     next.extend(changed.clone());
@@ -188,22 +211,22 @@ fn edited(
     for name in changed.into_keys() {
         match &*name {
             "backup-target" if Path::new(target).starts_with(&base.data_dir) => {
-                return Err("backup-target must be outside the data directory".to_owned());
+                return Err(SettingsEditError::TargetInDataDir);
             }
             "backup-target"
                 if target.is_empty() || target.starts_with('/') || target.contains("://") => {}
             "backup-target" => {
-                return Err("backup-target must be an absolute path or a bucket's URL".to_owned());
+                return Err(SettingsEditError::RelativeTarget);
             }
             _ if name.starts_with("backup-") && target.is_empty() => {
-                return Err(format!("{name} needs a backup-target"));
+                return Err(SettingsEditError::NoTarget { name: name.to_string() });
             }
             _ => {}
         }
         next.insert(name.clone(), values[&name].clone());
     }
     if json(&next).len() > BYTES_MAX {
-        return Err(format!("the settings must have at most {BYTES_MAX} bytes"));
+        return Err(SettingsEditError::TooLarge);
     }
     Ok(next)
 }
@@ -244,8 +267,8 @@ mod tests {
             let found =
                 edited(&base, &pairs(present), &message!(ConfigSetRequest { set: pairs(set) }));
             match expected {
-                Ok(settings) => assert_eq!(found, Ok(pairs(settings))),
-                Err(why) => assert!(found.unwrap_err().contains(why), "{set}"),
+                Ok(settings) => assert_eq!(found.unwrap(), pairs(settings)),
+                Err(why) => assert!(found.unwrap_err().to_string().contains(why), "{set}"),
             }
         }
     }

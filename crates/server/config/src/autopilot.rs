@@ -89,17 +89,47 @@ pub struct BackupConfig {
     pub saves: bool,
 }
 
+/// Why the flags of the autopilot or of backups are invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AutopilotFlagError {
+    /// A duration flag is below its minimum.
+    #[error("--{0} must be at least {1}")]
+    TooShort(&'static str, String),
+    /// A backup recipient is not an age public key.
+    #[error("--backup-encrypt-to takes public keys, which begin with age1")]
+    NotAPublicKey,
+    /// The SANs exceed this many bytes.
+    #[error("--tls-san must have at most {0} bytes")]
+    SansTooLong(usize),
+    /// A SAN is neither a DNS name nor an IP address.
+    #[error("--tls-san: {0:?} must be a DNS name or an IP address, without a port")]
+    InvalidSan(String),
+    /// The first flag is set without the second.
+    #[error("--{0} needs --{1}")]
+    MissingFlag(&'static str, &'static str),
+    /// A journal is combined with flags that need Raft.
+    #[error("--journal does not go with --autopilot or --leader-priority")]
+    Journal,
+    /// The autopilot has no machine to contact.
+    #[error("--autopilot needs --autopilot-founders or --autopilot-peers")]
+    NoPeers,
+    /// A flag has a URL with an unsupported scheme.
+    #[error("--{0}: {1} must begin with http:// or https://")]
+    UrlScheme(String, String),
+}
+
 impl AutopilotConfig {
     pub(crate) fn from_settings(settings: &Settings) -> Result<Self, BadConfig> {
-        check_combinations(settings).and_then(|()| Self::read(settings)).map_err(BadConfig::Cluster)
+        check_combinations(settings)
+            .and_then(|()| Self::read(settings))
+            .map_err(|error| BadConfig::Cluster(error.to_string()))
     }
 
-    pub(crate) fn read(settings: &Settings) -> Result<Self, String> {
+    pub(crate) fn read(settings: &Settings) -> Result<Self, AutopilotFlagError> {
         let path = |flag| Some(settings.text(flag)).filter(|it| !it.is_empty()).map(PathBuf::from);
         let at_least = |flag, min| {
             let duration = settings.value(flag).positive_duration().filter(|it| *it >= min);
-            duration
-                .ok_or_else(|| format!("--{flag} must be at least {}", go::format_duration(min)))
+            duration.ok_or_else(|| AutopilotFlagError::TooShort(flag, go::format_duration(min)))
         };
         let recipients = settings.text(RECIPIENTS_FLAG).split_terminator(',');
         let text = |flag| Some(settings.text(flag).to_owned()).filter(|it| !it.is_empty());
@@ -122,7 +152,7 @@ impl AutopilotConfig {
         };
         if backups.recipients.iter().any(|one| !one.starts_with("age1")) {
             // The value is not shown, because it may be a private key.
-            return Err("--backup-encrypt-to takes public keys, which begin with age1".to_owned());
+            return Err(AutopilotFlagError::NotAPublicKey);
         }
         Ok(Self {
             is_on: settings.bool("autopilot"),
@@ -150,24 +180,23 @@ pub(crate) fn canonical_host(host: &str) -> String {
     address.map_or_else(|_| host.to_lowercase(), |address| address.to_string())
 }
 
-fn sans(list: &str) -> Result<BTreeSet<String>, String> {
+fn sans(list: &str) -> Result<BTreeSet<String>, AutopilotFlagError> {
     // A machine sends the list to a voter, whose limit for a request is a few kilobytes.
     const BYTES_MAX: usize = 2_000;
     if list.len() > BYTES_MAX {
-        return Err(format!("--tls-san must have at most {BYTES_MAX} bytes"));
+        return Err(AutopilotFlagError::SansTooLong(BYTES_MAX));
     }
     let check = |given: &str| {
         let san = canonical_host(given.trim_end_matches('.'));
         let is_valid = san.parse::<IpAddr>().is_ok()
             || DnsName::try_from(san.strip_prefix("*.").unwrap_or(&san)).is_ok();
-        let why =
-            || format!("--tls-san: {given:?} must be a DNS name or an IP address, without a port");
+        let why = || AutopilotFlagError::InvalidSan(given.to_string());
         is_valid.then_some(san).ok_or_else(why)
     };
     list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(check).collect()
 }
 
-fn check_combinations(settings: &Settings) -> Result<(), String> {
+fn check_combinations(settings: &Settings) -> Result<(), AutopilotFlagError> {
     let defaults = Settings::defaults();
     let is_set = |flag: &str| settings.value(flag) != defaults.value(flag);
     for (flag, needed) in [
@@ -193,26 +222,26 @@ fn check_combinations(settings: &Settings) -> Result<(), String> {
         ("tls-san", "machine-dir"),
     ] {
         if is_set(flag) && !is_set(needed) {
-            return Err(format!("--{flag} needs --{needed}"));
+            return Err(AutopilotFlagError::MissingFlag(flag, needed));
         }
     }
     if is_set("journal") && (is_set("autopilot") || is_set("leader-priority")) {
-        return Err("--journal does not go with --autopilot or --leader-priority".to_owned());
+        return Err(AutopilotFlagError::Journal);
     }
     let contacts = ["autopilot-founders", "autopilot-peers", "initial-cluster", "machine-dir"];
     if is_set("autopilot") && !contacts.into_iter().any(is_set) {
-        return Err("--autopilot needs --autopilot-founders or --autopilot-peers".to_owned());
+        return Err(AutopilotFlagError::NoPeers);
     }
     Ok(())
 }
 
-fn peer_urls(settings: &Settings, flag: &str) -> Result<Vec<Url>, String> {
+fn peer_urls(settings: &Settings, flag: &str) -> Result<Vec<Url>, AutopilotFlagError> {
     let mut urls: Vec<Url> =
         settings.urls_if_any(flag).iter().flat_map(Urls::iter).cloned().collect();
     urls.sort_by(|one, other| one.as_str().cmp(other.as_str()));
     urls.dedup();
     match urls.iter().find(|url| !matches!(url.scheme(), Scheme::Http | Scheme::Https)) {
-        Some(url) => Err(format!("--{flag}: {url} must begin with http:// or https://")),
+        Some(url) => Err(AutopilotFlagError::UrlScheme(flag.to_string(), url.to_string())),
         None => Ok(urls),
     }
 }

@@ -150,7 +150,7 @@ impl ClusterConfig {
             journal: journal(settings),
             learner_serves: settings.bool("learner-serves"),
             memory_limit: memory_limit(settings.text("memory-limit"))
-                .map_err(BadConfig::Cluster)?,
+                .map_err(|why| BadConfig::Cluster(why.to_string()))?,
             upkeep_slowdown: u32::try_from(settings.uint("upkeep-slowdown")).unwrap_or(u32::MAX),
             sets_catchup_entries: settings.is_given("snapshot-catchup-entries"),
             snapshot_rate_limit: snapshot_rate_limit(settings.text("snapshot-rate-limit"))?,

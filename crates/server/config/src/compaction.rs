@@ -40,7 +40,7 @@ impl AutoCompaction {
             // etcd accepts this, and then keeps no history, or tries to compact to the future.
             Ok(..0) => Err(BadConfig::AutoCompactionRetention(format!("{text} is negative"))),
             Ok(nanoseconds) => Ok(nanoseconds),
-            Err(why) => Err(BadConfig::AutoCompactionRetention(why)),
+            Err(why) => Err(BadConfig::AutoCompactionRetention(why.to_string())),
         };
         Ok(match (settings.text("auto-compaction-mode"), count) {
             ("periodic", Some(hours)) => {

@@ -44,26 +44,36 @@ impl DiagnosticsConfig {
             // The level of the log alone does not ask for pages that are not compiled in.
             profiles: (is_debug && cfg!(feature = "profile")) || settings.bool("enable-pprof"),
             call_log: is_debug && cfg!(feature = "front-debug"),
-            tracing: tracing.transpose().map_err(BadConfig::Tracing)?,
+            tracing: tracing.transpose().map_err(|error| BadConfig::Tracing(error.to_string()))?,
         })
     }
 }
 
+/// Why the flags of distributed tracing are invalid.
+#[derive(Debug, thiserror::Error)]
+enum TracingFlagError {
+    #[error("tracing sampling rate must be positive")]
+    NegativeRate,
+    #[error("tracing sampling rate must be less than {MILLION}")]
+    RateTooHigh,
+    #[error(
+        "--distributed-tracing-address {address:?} must be \"host:port\", \"dns:///host:port\" or \
+         \"unix:///path\""
+    )]
+    InvalidAddress { address: String },
+}
+
 impl TracingConfig {
-    fn from_settings(settings: &Settings) -> Result<Self, String> {
+    fn from_settings(settings: &Settings) -> Result<Self, TracingFlagError> {
         let rate = settings.int("distributed-tracing-sampling-rate");
         let samples_per_million = match u32::try_from(rate) {
             Ok(rate @ ..=MILLION) => rate,
-            _ if rate < 0 => return Err("tracing sampling rate must be positive".to_owned()),
-            _ => return Err(format!("tracing sampling rate must be less than {MILLION}")),
+            _ if rate < 0 => return Err(TracingFlagError::NegativeRate),
+            _ => return Err(TracingFlagError::RateTooHigh),
         };
         let address = settings.text("distributed-tracing-address");
-        let address = collector(address).ok_or_else(|| {
-            format!(
-                "--distributed-tracing-address {address:?} must be \"host:port\", \
-                 \"dns:///host:port\" or \"unix:///path\""
-            )
-        })?;
+        let address = collector(address)
+            .ok_or_else(|| TracingFlagError::InvalidAddress { address: address.to_string() })?;
         Ok(Self {
             address,
             service_name: settings.text("distributed-tracing-service-name").to_owned(),

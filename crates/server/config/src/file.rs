@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use crate::former::FormerFlag;
 use crate::table::{Flag, find};
 use crate::value::SettingType;
-use crate::yaml::{Yaml, parse};
+use crate::yaml::{Yaml, YamlError, parse};
 
 /// What a configuration file sets.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -146,20 +146,36 @@ const LISTS: [&str; 7] = [
 /// Flags whose value in the file stays at its default if it is empty.
 const NEVER_EMPTY: [&str; 2] = ["cors", "host-whitelist"];
 
+/// Why a configuration file cannot be used. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigFileError {
+    #[error("{step} {path}: {error}")]
+    Io { step: &'static str, path: String, error: String },
+    #[error("error converting YAML to JSON: {0}")]
+    Yaml(#[from] YamlError),
+    #[error(
+        "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {what} into Go \
+         {target}"
+    )]
+    WrongType { what: String, target: String },
+}
+
 impl ConfigFile {
     /// Reads a file.
-    pub(crate) fn read(path: &str) -> Result<Self, String> {
-        let failed =
-            |step: &str, error: io::Error| format!("{step} {path}: {}", go::system_words(&error));
+    pub(crate) fn read(path: &str) -> Result<Self, ConfigFileError> {
+        let failed = |step: &'static str, error: io::Error| ConfigFileError::Io {
+            step,
+            path: path.to_string(),
+            error: go::system_words(&error),
+        };
         let mut bytes = Vec::new();
         let mut file = File::open(path).map_err(|error| failed("open", error))?;
         file.read_to_end(&mut bytes).map_err(|error| failed("read", error))?;
         Self::parse(&bytes)
     }
 
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let syntax = |error: String| format!("error converting YAML to JSON: {error}");
-        let entries = match parse(&decode(bytes).map_err(syntax)?).map_err(syntax)? {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ConfigFileError> {
+        let entries = match parse(&decode(bytes)?)? {
             Yaml::Map(entries) => entries,
             Yaml::Null => BTreeMap::new(),
             other => {
@@ -184,7 +200,12 @@ impl ConfigFile {
     }
 
     /// `parent` is etcd's name for the structure that contains the section.
-    fn take_section(&mut self, parent: &str, section: &Section, value: Yaml) -> Result<(), String> {
+    fn take_section(
+        &mut self,
+        parent: &str,
+        section: &Section,
+        value: Yaml,
+    ) -> Result<(), ConfigFileError> {
         let (name, go_type) = (section.name, section.go_type);
         let owner = if name.ends_with("-security") { "configJSON" } else { "Config" };
         let entries = match value {
@@ -217,7 +238,12 @@ impl ConfigFile {
     }
 
     /// Takes the value of a flag. `place` is the name of the field in etcd's structures.
-    fn take(&mut self, flag: &'static str, place: &str, value: Yaml) -> Result<(), String> {
+    fn take(
+        &mut self,
+        flag: &'static str,
+        place: &str,
+        value: Yaml,
+    ) -> Result<(), ConfigFileError> {
         let wrong = |what: String, go_type: &str| {
             mismatch(&what, &format!("struct field {place} of type {go_type}"))
         };
@@ -247,7 +273,7 @@ impl ConfigFile {
             return Ok(());
         }
         let row = find(flag).expect("the tables name flags that exist");
-        let text = text(row, &value).map_err(|what| wrong(what, go_type(row)))?;
+        let text = text(row, &value).map_err(|WrongType(what)| wrong(what, go_type(row)))?;
         self.values.extend(text.map(|text| (flag, text)));
         Ok(())
     }
@@ -282,16 +308,19 @@ fn same(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b)
 }
 
+/// A value does not fit its flag's type. The text describes the value as Go's error does.
+struct WrongType(String);
+
 /// The value as a user would write it on the command line, or `None` if the default holds. The
 /// error says what the value is instead of the expected type.
-fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, String> {
+fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, WrongType> {
     let keeps_default =
         matches!(flag.kind, SettingType::Gates | SettingType::OneOf(_) | SettingType::Urls)
             || NEVER_EMPTY.contains(&flag.name);
     Ok(match (flag.kind, value) {
         (_, Yaml::Null) => None,
         (SettingType::Bool, Yaml::Bool(value)) => Some(value.to_string()),
-        (SettingType::Bool, other) => return Err(word(other).to_owned()),
+        (SettingType::Bool, other) => return Err(WrongType(word(other).to_owned())),
         (
             SettingType::Duration
             | SettingType::Period
@@ -306,7 +335,7 @@ fn text(flag: &Flag, value: &Yaml) -> Result<Option<String>, String> {
             words.first().map(|word| (*word).to_owned())
         }
         (_, Yaml::Text(text)) => Some(text.clone()),
-        (_, other) => return Err(word(other).to_owned()),
+        (_, other) => return Err(WrongType(word(other).to_owned())),
     })
 }
 
@@ -317,11 +346,11 @@ fn is_validity_of_zero(flag: &Flag, text: &str) -> bool {
 
 /// A number of the flag's kind. It may be in quotes, although etcd refuses that: the quotes cannot
 /// mean anything else. A duration is a number of nanoseconds.
-fn number(flag: &Flag, value: &Yaml) -> Result<String, String> {
+fn number(flag: &Flag, value: &Yaml) -> Result<String, WrongType> {
     let number = match value {
         Yaml::Number(number) => number,
         Yaml::Text(text) if go::parse_int(text, go::Base::Ten).is_ok() => text,
-        other => return Err(word(other).to_owned()),
+        other => return Err(WrongType(word(other).to_owned())),
     };
     let text = if matches!(flag.kind, SettingType::Duration | SettingType::Period) {
         format!("{number}ns")
@@ -330,7 +359,7 @@ fn number(flag: &Flag, value: &Yaml) -> Result<String, String> {
     };
     match flag.kind.parse(&text) {
         Ok(_) => Ok(text),
-        Err(_) => Err(format!("number {number}")),
+        Err(_) => Err(WrongType(format!("number {number}"))),
     }
 }
 
@@ -371,11 +400,8 @@ fn go_type(flag: &Flag) -> &'static str {
     }
 }
 
-fn mismatch(what: &str, target: &str) -> String {
-    format!(
-        "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal {what} into Go \
-         {target}"
-    )
+fn mismatch(what: &str, target: &str) -> ConfigFileError {
+    ConfigFileError::WrongType { what: what.to_string(), target: target.to_string() }
 }
 
 /// The kind of a value, as Go's JSON library names it.
@@ -391,29 +417,21 @@ fn word(value: &Yaml) -> &'static str {
 }
 
 /// The text of a file in UTF-8, or in UTF-16 with a byte-order mark, as Windows saves it.
-fn decode(bytes: &[u8]) -> Result<String, String> {
+fn decode(bytes: &[u8]) -> Result<String, YamlError> {
     let wide = |unit: fn([u8; 2]) -> u16, bytes: &[u8]| {
         let (units, rest) = bytes.as_chunks::<2>();
         let units: Vec<u16> = units.iter().map(|bytes| unit(*bytes)).collect();
         String::from_utf16(&units).ok().filter(|_| rest.is_empty())
     };
     let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => {
-            wide(u16::from_le_bytes, rest).ok_or("yaml: incomplete UTF-16 surrogate pair")?
-        }
-        [0xfe, 0xff, rest @ ..] => {
-            wide(u16::from_be_bytes, rest).ok_or("yaml: incomplete UTF-16 surrogate pair")?
-        }
+        [0xff, 0xfe, rest @ ..] => wide(u16::from_le_bytes, rest).ok_or(YamlError::InvalidUtf16)?,
+        [0xfe, 0xff, rest @ ..] => wide(u16::from_be_bytes, rest).ok_or(YamlError::InvalidUtf16)?,
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            String::from_utf8(rest.to_vec()).map_err(|_| "yaml: invalid leading UTF-8 octet")?
+            String::from_utf8(rest.to_vec()).map_err(|_| YamlError::InvalidUtf8)?
         }
     };
     let is_allowed = |c: char| !c.is_control() || "\t\n\r\u{85}".contains(c);
-    if text.chars().all(is_allowed) {
-        Ok(text)
-    } else {
-        Err("yaml: control characters are not allowed".to_owned())
-    }
+    if text.chars().all(is_allowed) { Ok(text) } else { Err(YamlError::ControlCharacter) }
 }
 
 #[cfg(test)]

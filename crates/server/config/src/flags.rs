@@ -14,7 +14,13 @@ use crate::file::ConfigFile;
 use crate::former::FormerFlag;
 use crate::gates::Gates;
 use crate::table::{FLAGS, Flag, IGNORED, Support, find};
-use crate::value::{SettingType, Value};
+use crate::value::{SettingType, Value, ValueError};
+
+impl Misuse {
+    fn refused(error: impl std::error::Error) -> Self {
+        Self::Refused(error.to_string())
+    }
+}
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -177,7 +183,7 @@ impl Settings {
 
     /// The settings of a configuration file, with the remarks on the command line.
     fn from_file(path: &str, mut remarks: Vec<Remark>) -> Result<Self, Misuse> {
-        let file = ConfigFile::read(path).map_err(Misuse::Refused)?;
+        let file = ConfigFile::read(path).map_err(Misuse::refused)?;
         remarks.push(Remark::File(path.to_owned()));
         let mut settings = Self::with_values_of(file, remarks)?;
         settings.advertise_listeners()?;
@@ -197,7 +203,7 @@ impl Settings {
         let mut settings = Self { client_common_names, lists, remarks, ..Self::defaults() };
         // These come first, so that the newer keys win.
         for (former, text) in file.former {
-            settings.set_former(former, &text, Origin::File).map_err(Misuse::Refused)?;
+            settings.set_former(former, &text, Origin::File).map_err(Misuse::refused)?;
         }
         for (name, text) in file.values {
             let flag = find(name).expect("the file's keys are flags");
@@ -205,7 +211,7 @@ impl Settings {
                 Misuse::Refused(match flag.kind {
                     SettingType::Urls => format!("unexpected error setting up {name}: {error}"),
                     SettingType::OneOf(_) => format!("unexpected clusterState {text:?}"),
-                    _ => error,
+                    _ => error.to_string(),
                 })
             })?;
         }
@@ -355,7 +361,7 @@ impl Settings {
         wrong.map_or(Ok(()), |wrong| Err(Misuse::Refused(wrong)))
     }
 
-    fn set(&mut self, flag: &Flag, text: &str, origin: Origin) -> Result<(), String> {
+    fn set(&mut self, flag: &Flag, text: &str, origin: Origin) -> Result<(), ValueError> {
         // etcd ignores an empty list of URLs, but treats the flag as given.
         if flag.kind != SettingType::Urls || !text.is_empty() {
             let value = match (flag.kind.parse(text)?, self.values.remove(flag.name)) {
@@ -380,7 +386,7 @@ impl Settings {
             for (name, value) in AUTOPILOT_DEFAULTS.into_iter().chain([("name", &*host_name())]) {
                 if !self.is_given(name) {
                     let flag = find(name).expect("the table has these flags");
-                    self.set(flag, value, self.given["autopilot"]).map_err(Misuse::Refused)?;
+                    self.set(flag, value, self.given["autopilot"]).map_err(Misuse::refused)?;
                 }
             }
         } else if self.text("journal").is_empty() {
@@ -401,13 +407,18 @@ impl Settings {
                 ))
             })?;
             let flag = find(advertise).expect("the table has both flags");
-            self.set(flag, &urls, origin).map_err(Misuse::Refused)?;
+            self.set(flag, &urls, origin).map_err(Misuse::refused)?;
         }
         Ok(())
     }
 
     /// Sets the flag that replaces a former one.
-    fn set_former(&mut self, former: FormerFlag, text: &str, origin: Origin) -> Result<(), String> {
+    fn set_former(
+        &mut self,
+        former: FormerFlag,
+        text: &str,
+        origin: Origin,
+    ) -> Result<(), ValueError> {
         let (name, value) = (former.name(), former.translate(text));
         self.set(find(former.flag).expect("the tables name flags that exist"), &value, origin)?;
         let setting = origin.describe(&name);

@@ -61,25 +61,39 @@ const fn gate(name: &'static str, stage: Stage, support: Support) -> Gate {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gates(Vec<(&'static str, bool)>);
 
+/// Why `--feature-gates` cannot be parsed. The messages are etcd's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum GateError {
+    #[error("missing bool value for {item}")]
+    MissingValue { item: String },
+    #[error("invalid value of {name}={value}, err: {error}")]
+    InvalidValue { name: String, value: String, error: go::NumberError },
+    #[error("unrecognized feature gate: {name}")]
+    Unknown { name: String },
+}
+
 impl Gates {
     /// Reads a list of gates. The error has etcd's words.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, GateError> {
         let mut said = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let Some((name, value)) = item.split_once('=') else {
-                return Err(format!("missing bool value for {}", item.trim()));
+                return Err(GateError::MissingValue { item: item.trim().to_string() });
             };
             let (name, value) = (name.trim(), value.trim());
-            let on = go::parse_bool(value)
-                .map_err(|error| format!("invalid value of {name}={value}, err: {error}"))?;
+            let on = go::parse_bool(value).map_err(|error| GateError::InvalidValue {
+                name: name.to_string(),
+                value: value.to_string(),
+                error,
+            })?;
             said.insert(name, on);
         }
         // As in etcd, a value that cannot be read is reported before an unknown name.
         let stages = WHOLE_STAGES.iter().map(|(name, _)| *name);
         let known: Vec<&str> = GATES.iter().map(|gate| gate.name).chain(stages).collect();
-        let find = |(name, on)| {
+        let find = |(name, on): (&str, bool)| {
             let known = known.iter().find(|known| **known == name);
-            known.map(|name| (*name, on)).ok_or(format!("unrecognized feature gate: {name}"))
+            known.map(|name| (*name, on)).ok_or(GateError::Unknown { name: name.to_string() })
         };
         Ok(Self(said.into_iter().map(find).collect::<Result<_, _>>()?))
     }

@@ -56,7 +56,9 @@ mod yaml;
 pub use self::audit::AuditConfig;
 pub use self::config::{ClusterState, Config, LeaseCheckpoints};
 pub use advertise::host_name;
-pub use autopilot::{AutopilotConfig, BackupConfig, RECIPIENTS_FLAG, RestoreConfig};
+pub use autopilot::{
+    AutopilotConfig, AutopilotFlagError, BackupConfig, RECIPIENTS_FLAG, RestoreConfig,
+};
 pub use cluster::{ClusterConfig, JournalConfig, listing};
 pub use compaction::{AutoCompaction, CompactionSteps};
 pub use diagnostics::{DiagnosticsConfig, TracingConfig};
@@ -66,5 +68,5 @@ pub use help::{help, reference, usage};
 pub use http::HttpConfig;
 pub use inheritance::{INIT_DEFAULTS, intended_variable, is_inherited};
 pub use invalid::BadConfig;
-pub use live::check_retention;
+pub use live::{SharedSettingError, check_retention};
 pub use logging::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};

@@ -4,10 +4,36 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use go::format_duration;
 
+use crate::autopilot::AutopilotFlagError;
 use crate::autopilot::{AutopilotConfig, canonical_host};
 use crate::compaction::AutoCompaction;
 use crate::config::{Config, quota};
+use crate::flags::Misuse;
 use crate::flags::Settings;
+use crate::invalid::BadConfig;
+
+/// Why the shared settings of a cluster cannot be changed as requested.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SharedSettingError {
+    /// The first field is not a shared setting. The second lists those that are.
+    #[error("{0:?} is not a shared setting; these are: {1}")]
+    Unknown(String, String),
+    /// Compaction by revision lacks a number of revisions.
+    #[error(
+        "auto-compaction-mode=revision needs auto-compaction-retention with a number of \
+         revisions, such as 10000"
+    )]
+    RetentionNotACount,
+    /// A value is invalid for its flag.
+    #[error(transparent)]
+    Flag(#[from] Misuse),
+    /// The compaction settings are invalid.
+    #[error(transparent)]
+    Compaction(#[from] BadConfig),
+    /// The backup settings or the SANs are invalid.
+    #[error(transparent)]
+    Autopilot(#[from] AutopilotFlagError),
+}
 
 #[doc(hidden)]
 impl Config {
@@ -39,7 +65,10 @@ impl Config {
     }
 
     /// This configuration with other values for some [live settings](Self::live_settings).
-    pub fn with_live_settings(&self, changed: &BTreeMap<String, String>) -> Result<Self, String> {
+    pub fn with_live_settings(
+        &self,
+        changed: &BTreeMap<String, String>,
+    ) -> Result<Self, SharedSettingError> {
         let (mut values, mut config) = (self.live_settings(), self.clone());
         if changed.is_empty() {
             return Ok(config);
@@ -49,10 +78,9 @@ impl Config {
         values.extend(changed.clone());
         let mut settings = Settings::defaults();
         let arguments = values.iter().map(|(name, value)| format!("--{name}={value}"));
-        settings.take_arguments(arguments).map_err(|error| error.to_string())?;
+        settings.take_arguments(arguments)?;
         config.quota_bytes = quota(settings.int("quota-backend-bytes"));
-        config.auto_compaction =
-            AutoCompaction::from_settings(&settings).map_err(|error| error.to_string())?;
+        config.auto_compaction = AutoCompaction::from_settings(&settings)?;
         let AutopilotConfig { backups, sans, .. } = AutopilotConfig::read(&settings)?;
         (config.cluster.autopilot.backups, config.cluster.autopilot.sans) = (backups, sans);
         Ok(config)
@@ -62,12 +90,12 @@ impl Config {
     pub fn check_live_names<'a>(
         &self,
         mut names: impl Iterator<Item = &'a String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SharedSettingError> {
         let known = self.live_settings();
         let Some(name) = names.find(|name| !known.contains_key(*name)) else { return Ok(()) };
-        Err(format!(
-            "{name:?} is not a shared setting; these are: {}",
-            joined(known.keys()).replace(',', ", ")
+        Err(SharedSettingError::Unknown(
+            name.to_string(),
+            joined(known.keys()).replace(',', ", ").to_string(),
         ))
     }
 
@@ -81,15 +109,11 @@ impl Config {
 }
 
 /// Refuses a retention such as `1h` in the mode `revision`, where etcd takes it as nanoseconds.
-pub fn check_retention(flags: &BTreeMap<String, String>) -> Result<(), String> {
+pub fn check_retention(flags: &BTreeMap<String, String>) -> Result<(), SharedSettingError> {
     let is_count =
         flags.get("auto-compaction-retention").is_some_and(|it| it.parse::<u64>().is_ok());
     if flags.get("auto-compaction-mode").is_some_and(|mode| mode == "revision") && !is_count {
-        return Err(
-            "auto-compaction-mode=revision needs auto-compaction-retention with a number of \
-                    revisions, such as 10000"
-                .to_owned(),
-        );
+        return Err(SharedSettingError::RetentionNotACount);
     }
     Ok(())
 }

@@ -147,7 +147,7 @@ impl LogConfig {
                 check_rotated(&outputs)?;
             }
             let rules = Rotation::parse(settings.text("log-rotation-config-json"));
-            Some(rules.map_err(BadConfig::Log)?)
+            Some(rules.map_err(|why| BadConfig::Log(why.to_string()))?)
         } else {
             None
         };
@@ -178,6 +178,17 @@ fn check_rotated(outputs: &[LogOutput]) -> Result<(), BadConfig> {
     Ok(())
 }
 
+/// Why `--log-rotation-config-json` is invalid. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+enum RotationConfigError {
+    #[error("improperly formatted log rotation config: unexpected end of JSON input")]
+    Truncated,
+    #[error("improperly formatted log rotation config: {0}")]
+    Syntax(serde_json::Error),
+    #[error("invalid log rotation config: json: cannot unmarshal {what} into Go {target}")]
+    WrongType { what: String, target: String },
+}
+
 impl Rotation {
     /// The unit of `maxsize`.
     const MEGABYTE: u64 = 1 << 20;
@@ -190,13 +201,10 @@ impl Rotation {
 
     /// Reads the rules. Missing ones and 0 mean the default, as in etcd's library. The error begins
     /// with etcd's words.
-    fn parse(text: &str) -> Result<Self, String> {
-        let rules: Json = serde_json::from_str(text).map_err(|error| {
-            let why = match error.is_eof() {
-                true => "unexpected end of JSON input".to_owned(),
-                false => error.to_string(),
-            };
-            format!("improperly formatted log rotation config: {why}")
+    fn parse(text: &str) -> Result<Self, RotationConfigError> {
+        let rules: Json = serde_json::from_str(text).map_err(|error| match error.is_eof() {
+            true => RotationConfigError::Truncated,
+            false => RotationConfigError::Syntax(error),
         })?;
         let Some(rules) = rules.as_object() else {
             return Err(wrong_rule(&rules, "value of type embed.logRotationConfig"));
@@ -206,7 +214,7 @@ impl Rotation {
             rules.next_back().map(|(_, value)| value).filter(|value| !value.is_null())
         };
         let field = |name: &str| format!("struct field logRotationConfig.Logger.{name} of type");
-        let number = |name| -> Result<Option<u64>, String> {
+        let number = |name| -> Result<Option<u64>, RotationConfigError> {
             let Some(value) = rule(name) else { return Ok(None) };
             let number = value.as_i64();
             let number = number.ok_or_else(|| wrong_rule(value, &(field(name) + " int")))?;
@@ -233,7 +241,7 @@ impl Rotation {
 }
 
 /// The error of Go's JSON library for a value of another type.
-fn wrong_rule(value: &Json, target: &str) -> String {
+fn wrong_rule(value: &Json, target: &str) -> RotationConfigError {
     let what = match value {
         Json::Null => "null".to_owned(),
         Json::Bool(_) => "bool".to_owned(),
@@ -242,7 +250,7 @@ fn wrong_rule(value: &Json, target: &str) -> String {
         Json::Array(_) => "array".to_owned(),
         Json::Object(_) => "object".to_owned(),
     };
-    format!("invalid log rotation config: json: cannot unmarshal {what} into Go {target}")
+    RotationConfigError::WrongType { what, target: target.to_string() }
 }
 
 /// The word for the journal in `--log-outputs`.

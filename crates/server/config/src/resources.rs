@@ -5,17 +5,25 @@ use std::path::Path;
 
 use budget::{LIMIT_BYTES_MIN, Memory};
 
+/// Why `--memory-limit` is invalid. Each variant has its value.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MemoryLimitError {
+    #[error("--memory-limit={}: a member needs at least {}MiB", .0, LIMIT_BYTES_MIN >> 20)]
+    TooSmall(String),
+    #[error("--memory-limit={0}: expected a size, such as 512MiB or 2GB")]
+    NotASize(String),
+}
+
 /// The limit that the flag's text sets; `None` if the text is empty.
-pub(crate) fn memory_limit(text: &str) -> Result<Option<u64>, String> {
+pub(crate) fn memory_limit(text: &str) -> Result<Option<u64>, MemoryLimitError> {
     if text.is_empty() {
         return Ok(None);
     }
-    let why = match go::parse_size(text) {
-        Some(bytes) if bytes >= LIMIT_BYTES_MIN => return Ok(Some(bytes)),
-        Some(_) => format!("a member needs at least {}MiB", LIMIT_BYTES_MIN >> 20),
-        None => "expected a size, such as 512MiB or 2GB".to_owned(),
-    };
-    Err(format!("--memory-limit={text}: {why}"))
+    match go::parse_size(text) {
+        Some(bytes) if bytes >= LIMIT_BYTES_MIN => Ok(Some(bytes)),
+        Some(_) => Err(MemoryLimitError::TooSmall(text.to_owned())),
+        None => Err(MemoryLimitError::NotASize(text.to_owned())),
+    }
 }
 
 /// Half of the machine's memory, because the system needs the rest to cache the engine's files, or
@@ -72,7 +80,7 @@ mod tests {
     fn a_limit_is_a_size_with_which_a_member_can_work() {
         assert_eq!(memory_limit(""), Ok(None));
         assert_eq!(memory_limit("512MiB"), Ok(Some(512 << 20)));
-        let why = memory_limit("512").unwrap_err();
+        let why = memory_limit("512").unwrap_err().to_string();
         assert_eq!(why, "--memory-limit=512: a member needs at least 256MiB");
         assert!(memory_limit("much").is_err());
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use go::{Base, NumberError};
 use urls::Urls;
 
-use crate::gates::Gates;
+use crate::gates::{GateError, Gates};
 
 /// What a flag holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,40 +51,59 @@ pub(crate) enum Value {
     Urls(Urls),
 }
 
+/// Why a text is not a valid value for a flag. The messages are etcd's.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ValueError {
+    #[error("{}", .0.of_flag())]
+    Number(NumberError),
+    #[error(transparent)]
+    Uint32(NumberError),
+    #[error("parse error")]
+    Duration,
+    #[error(transparent)]
+    Period(#[from] go::DurationError),
+    #[error(transparent)]
+    Gates(#[from] GateError),
+    #[error("invalid value")]
+    NotAChoice,
+    #[error("invalid value {item}")]
+    UnknownListItem { item: String },
+    #[error(transparent)]
+    Urls(urls::BadUrl),
+}
+
 impl SettingType {
     /// Reads a value of this kind. The error is the reason that Go's message gives.
-    pub(crate) fn parse(self, text: &str) -> Result<Value, String> {
+    pub(crate) fn parse(self, text: &str) -> Result<Value, ValueError> {
         match self {
-            Self::Bool => go::parse_bool(text).map(Value::Bool).map_err(of_flag),
+            Self::Bool => go::parse_bool(text).map(Value::Bool).map_err(ValueError::Number),
             // Go's `flag` package does not say what is wrong with a duration.
             Self::Duration => go::parse_nanoseconds(text)
                 .map(|nanoseconds| Value::Duration { nanoseconds })
-                .map_err(|_| "parse error".to_owned()),
+                .map_err(|_| ValueError::Duration),
             Self::Period => Self::Duration.parse(&go::format_duration(go::parse_period(text)?)),
-            Self::Gates => Gates::parse(text).map(Value::Gates),
-            Self::Int => go::parse_int(text, Base::AsWritten).map(Value::Int).map_err(of_flag),
+            Self::Gates => Ok(Value::Gates(Gates::parse(text)?)),
+            Self::Int => {
+                go::parse_int(text, Base::AsWritten).map(Value::Int).map_err(ValueError::Number)
+            }
             Self::OneOf(words) if words.contains(&text) => Ok(Value::Text(text.to_owned())),
-            Self::OneOf(_) => Err("invalid value".to_owned()),
+            Self::OneOf(_) => Err(ValueError::NotAChoice),
             Self::Origins if text != "*" => Self::Urls.parse(text),
             Self::Origins | Self::Text => Ok(Value::Text(text.to_owned())),
             Self::SomeOf(words) => match text.split(',').find(|word| !words.contains(word)) {
-                Some(word) => Err(format!("invalid value {}", go::quote(word.as_bytes()))),
+                Some(word) => Err(ValueError::UnknownListItem { item: go::quote(word.as_bytes()) }),
                 None => Ok(Value::Text(text.to_owned())),
             },
-            Self::Uint => go::parse_uint(text, Base::AsWritten).map(Value::Uint).map_err(of_flag),
+            Self::Uint => {
+                go::parse_uint(text, Base::AsWritten).map(Value::Uint).map_err(ValueError::Number)
+            }
             // etcd reads these flags itself, so the message is a different one.
             Self::Uint32 => go::parse_uint32(text, Base::AsWritten)
                 .map(|number| Value::Uint(number.into()))
-                .map_err(|error| error.to_string()),
-            Self::Urls => {
-                Urls::parse_list(text).map(Value::Urls).map_err(|error| error.to_string())
-            }
+                .map_err(ValueError::Uint32),
+            Self::Urls => Urls::parse_list(text).map(Value::Urls).map_err(ValueError::Urls),
         }
     }
-}
-
-fn of_flag(error: NumberError) -> String {
-    error.of_flag().to_owned()
 }
 
 impl Value {

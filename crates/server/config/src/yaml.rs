@@ -3,10 +3,13 @@
 //! `syntax.rs` reads the syntax. This module decides what a plain word means. It follows the
 //! library that etcd uses, and thus YAML 1.1, in which `on` and `yes` are Boolean values.
 
+mod error;
 mod syntax;
 
 use std::collections::BTreeMap;
 
+pub(crate) use self::error::YamlError;
+use self::error::YamlStructureError;
 use self::syntax::{Event, Form};
 
 /// A value in a YAML document.
@@ -34,10 +37,10 @@ const COPIES_MAX: usize = 10_000;
 const MERGE: &str = "<<";
 
 /// Reads the first document of a file. An empty file contains `Null`.
-pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
+pub(crate) fn parse(text: &str) -> Result<Yaml, YamlError> {
     let mut tree = Tree::default();
     for (event, anchor, line) in syntax::events(text)? {
-        tree.take(event, anchor).map_err(|why| format!("yaml: line {line}: {why}"))?;
+        tree.take(event, anchor).map_err(|why| YamlError::Structure { line, why })?;
     }
     Ok(tree.root.unwrap_or(Yaml::Null))
 }
@@ -65,7 +68,7 @@ enum Key {
 }
 
 impl Tree {
-    fn take(&mut self, event: Event, anchor: Option<String>) -> Result<(), String> {
+    fn take(&mut self, event: Event, anchor: Option<String>) -> Result<(), YamlStructureError> {
         match event {
             Event::Scalar(text, Form::Text) => self.add(Yaml::Text(text), anchor),
             Event::Scalar(text, Form::Plain) => match self.open.last_mut() {
@@ -77,13 +80,14 @@ impl Tree {
             },
             Event::Alias(name) => {
                 if self.open.iter().any(|(_, anchor)| anchor.as_ref() == Some(&name)) {
-                    return Err("an anchored value contains itself".to_owned());
+                    return Err(YamlStructureError::RecursiveAnchor);
                 }
                 let value = self.anchored.get(&name).cloned();
-                let value = value.ok_or_else(|| format!("unknown anchor '{name}' referenced"))?;
+                let value = value
+                    .ok_or_else(|| YamlStructureError::UnknownAnchor { name: name.to_string() })?;
                 self.copies += size(&value);
                 if self.copies > COPIES_MAX {
-                    return Err("document contains excessive aliasing".to_owned());
+                    return Err(YamlStructureError::ExcessiveAliasing);
                 }
                 self.add(value, None)
             }
@@ -100,16 +104,16 @@ impl Tree {
         }
     }
 
-    fn begin(&mut self, open: Open, anchor: Option<String>) -> Result<(), String> {
+    fn begin(&mut self, open: Open, anchor: Option<String>) -> Result<(), YamlStructureError> {
         if self.open.len() == DEPTH_MAX {
-            return Err(format!("exceeded max depth of {DEPTH_MAX}"));
+            return Err(YamlStructureError::TooDeep(DEPTH_MAX));
         }
         self.open.push((open, anchor));
         Ok(())
     }
 
     /// Adds a complete value to the list or map that contains it.
-    fn add(&mut self, value: Yaml, anchor: Option<String>) -> Result<(), String> {
+    fn add(&mut self, value: Yaml, anchor: Option<String>) -> Result<(), YamlStructureError> {
         self.anchored.extend(anchor.map(|name| (name, value.clone())));
         match self.open.last_mut() {
             None => self.root = Some(value),
@@ -124,21 +128,21 @@ impl Tree {
     }
 }
 
-fn key_of(value: Yaml) -> Result<String, String> {
+fn key_of(value: Yaml) -> Result<String, YamlStructureError> {
     match value {
         Yaml::Bool(value) => Ok(value.to_string()),
         Yaml::Number(text) | Yaml::Text(text) => Ok(text),
-        Yaml::Null | Yaml::List(_) | Yaml::Map(_) => Err("unsupported map key".to_owned()),
+        Yaml::Null | Yaml::List(_) | Yaml::Map(_) => Err(YamlStructureError::UnsupportedKey),
     }
 }
 
 /// Adds the entries of one map or of several to another one. Among several, the first one counts.
 /// In etcd's library they replace entries that stand before them, although YAML says otherwise.
-fn merge(entries: &mut BTreeMap<String, Yaml>, value: Yaml) -> Result<(), String> {
+fn merge(entries: &mut BTreeMap<String, Yaml>, value: Yaml) -> Result<(), YamlStructureError> {
     let maps = if let Yaml::List(maps) = value { maps } else { vec![value] };
     for map in maps.into_iter().rev() {
         let Yaml::Map(map) = map else {
-            return Err("map merge requires map or sequence of maps as the value".to_owned());
+            return Err(YamlStructureError::InvalidMerge);
         };
         entries.extend(map);
     }

@@ -3,6 +3,7 @@
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{self, EcdsaSigningAlgorithm, RsaParameters, RsaSignatureEncoding};
 
+use crate::Error;
 use crate::pss::Hash;
 
 /// A signing method.
@@ -85,10 +86,13 @@ const fn pair(name: &'static str, algorithm: Algorithm) -> Method {
 
 impl Method {
     /// The method with this name. The error lists the names of all methods.
-    pub(crate) fn named(name: &str) -> Result<Self, String> {
+    pub(crate) fn named(name: &str) -> Result<Self, Error> {
         METHODS.into_iter().find(|method| method.name == name).ok_or_else(|| {
             let names = METHODS.map(|method| method.name).join(", ");
-            format!("sign-method is {}, and must be one of {names}", go::quote(name.as_bytes()))
+            Error::Options(format!(
+                "sign-method is {}, and must be one of {names}",
+                go::quote(name.as_bytes())
+            ))
         })
     }
 }

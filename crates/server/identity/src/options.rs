@@ -67,9 +67,11 @@ fn jwt(mut options: BTreeMap<&str, &str>) -> Result<Jwt, Error> {
     if !options.is_empty() {
         warn!("keys" = ?options.into_keys().collect::<Vec<_>>(), "unknown JWT options");
     }
-    let ttl = ttl.map_or(Ok(TTL_DEFAULT), go::parse_duration).map_err(Error::Options)?;
+    let ttl = ttl
+        .map_or(Ok(TTL_DEFAULT), go::parse_duration)
+        .map_err(|error| Error::Options(error.to_string()))?;
     let (private, public) = (file("priv-key", private)?, file("pub-key", public)?);
-    let method = Method::named(method.unwrap_or_default()).map_err(Error::Options)?;
+    let method = Method::named(method.unwrap_or_default())?;
     Ok(Jwt::new(method, Key::load(method, private, public)?, ttl))
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct AutopilotTasks {
 pub(crate) fn check(config: &Config, chosen: &ChosenParts) -> Result<(), BadConfig> {
     let settings = &config.cluster.autopilot;
     #[cfg(feature = "backups")]
-    backups::check_flags(settings).map_err(BadConfig::Cluster)?;
+    backups::check_flags(settings).map_err(|why| BadConfig::Cluster(why.to_string()))?;
     let mut urls = config.advertise_peer_urls.iter();
     let is_supported = chosen.stores.log.is_durable()
         && chosen.stores.engine.is_durable()

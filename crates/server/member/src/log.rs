@@ -4,6 +4,7 @@
 //! module writes each event as a line: time, level, place in the source code, message, fields.
 
 pub(crate) mod audit;
+mod error;
 mod journal;
 mod rotation;
 
@@ -21,6 +22,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 
+use self::error::LogOutputError;
 use self::journal::Journal;
 use self::rotation::Rotated;
 use config::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
@@ -47,9 +49,9 @@ enum Output {
 
 impl Log {
     /// Opens the outputs. The error has etcd's words.
-    pub(crate) fn open(config: &LogConfig) -> Result<Self, String> {
+    pub(crate) fn open(config: &LogConfig) -> Result<Self, LogOutputError> {
         let open = |output| Output::open(output, config.rotation.as_ref(), &mut OpenOptions::new());
-        let outputs = config.outputs.iter().map(open).collect::<Result<_, String>>()?;
+        let outputs = config.outputs.iter().map(open).collect::<Result<_, _>>()?;
         Ok(Self { level: config.level, format: config.format, outputs: Mutex::new(outputs) })
     }
 
@@ -76,7 +78,7 @@ impl Output {
         output: &LogOutput,
         rotation: Option<&Rotation>,
         options: &mut OpenOptions,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LogOutputError> {
         let path = match output {
             LogOutput::Journal => {
                 return Journal::open(Path::new(journal::SOCKET)).map(Self::Journal);
@@ -91,7 +93,7 @@ impl Output {
         };
         output.map_err(|error| {
             let (path, error) = (path.display().to_string(), go::system_words(&error));
-            format!("open sink {path:?}: open {path}: {error}")
+            LogOutputError::File { path, error }
         })
     }
 

@@ -111,7 +111,9 @@ impl Parts {
     /// When a named part is not available, or when there is no part of a kind.
     pub(crate) fn choose(&self, config: &Config) -> Result<ChosenParts, BadConfig> {
         let stores = datadir::Parts::from(self);
-        if let Some(make) = journal::choose(config).map_err(BadConfig::Part)? {
+        if let Some(make) =
+            journal::choose(config).map_err(|why| BadConfig::Part(why.to_string()))?
+        {
             return Ok(ChosenParts {
                 stores: stores.choose_for_journal(config.backend.as_deref())?,
                 transport: self.choose_transport(config)?,

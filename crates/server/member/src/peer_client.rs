@@ -20,6 +20,7 @@ use tls::{Connector, innermost};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time;
 use tower_service::Service;
+use tracing::warn;
 use units::{ClusterId, NodeId};
 use urls::{Scheme, Target, Url};
 
@@ -140,7 +141,7 @@ pub(crate) async fn membership_to_join(urls: &[Url], reach: Reach<'_>) -> Option
         match response {
             Ok(found) if !found.members.is_empty() => return Some(found),
             Ok(_) => {}
-            Err(error) => tracing::debug!("error" = error, "failed to get cluster response"),
+            Err(error) => tracing::debug!("error" = %error, "failed to get cluster response"),
         }
     }
     None
@@ -154,7 +155,7 @@ pub(crate) async fn membership(urls: &[Url], reach: &Reach<'_>) -> Option<Member
             // A member that has not joined its cluster yet has an empty list.
             Ok(_) => {}
             Err(error) => {
-                tracing::warn!("address" = %url, "error" = error, "failed to get cluster response");
+                warn!("address" = %url, "error" = %error, "failed to get cluster response");
             }
         }
     }
@@ -180,7 +181,7 @@ pub(crate) async fn list_of(
                 let found = Membership { first_revision, ..found };
                 return Some(found).filter(|found| !found.members.is_empty() && !is_former);
             }
-            Err(error) => tracing::debug!("error" = error, "failed to get cluster response"),
+            Err(error) => tracing::debug!("error" = %error, "failed to get cluster response"),
         }
     }
     None
@@ -193,7 +194,7 @@ pub(crate) async fn timeline_at(url: &str, reach: &Reach<'_>) -> Option<Timeline
         let response = time::timeout(reach.timeout, page(&url, conflicts::PATH, reach)).await;
         serde_json::from_slice(&response.map_err(described)??.0).map_err(described)
     };
-    asked.await.inspect_err(|error| tracing::debug!("error" = error, "found no timeline")).ok()
+    asked.await.inspect_err(|error| tracing::debug!("error" = %error, "found no timeline")).ok()
 }
 
 /// Sends this member's report to a peer URL. The monitor repeats that, so it may fail.
@@ -205,7 +206,7 @@ pub(crate) async fn announce(url: &str, report: &TimelineReport, reach: &Reach<'
         response.await.map_err(described)?
     };
     if let Err(error) = sent.await {
-        tracing::debug!("error" = error, "failed to announce the timeline");
+        tracing::debug!("error" = %error, "failed to announce the timeline");
     }
 }
 
@@ -259,19 +260,34 @@ async fn probe(
     Finding::NotProbed
 }
 
+/// Why an HTTP request to a peer's port fails.
+#[derive(Debug, thiserror::Error)]
+enum PeerHttpError {
+    #[error("{0}")]
+    InvalidUrl(&'static str),
+    #[error("{0}")]
+    Failed(String),
+    #[error("the answer has no {0}")]
+    Missing(&'static str),
+    #[error("{url}: no answer within {after:?}")]
+    Timeout { url: String, after: Duration },
+    #[error("{url}{path}: unexpected http status {status}")]
+    Status { url: String, path: String, status: StatusCode },
+}
+
 /// The version of a member that serves etcd's protocol.
-async fn version_of_etcd(url: &Url, reach: &Reach<'_>) -> Result<String, String> {
+async fn version_of_etcd(url: &Url, reach: &Reach<'_>) -> Result<String, PeerHttpError> {
     page(url, "/raft/probing", reach).await?;
     let (answer, _) = page(url, "/version", reach).await?;
     let versions: serde_json::Value = serde_json::from_slice(&answer).map_err(described)?;
-    Ok(versions["etcdserver"].as_str().ok_or("the answer has no version")?.to_owned())
+    Ok(versions["etcdserver"].as_str().ok_or(PeerHttpError::Missing("version"))?.to_owned())
 }
 
-async fn members_of(url: &Url, reach: &Reach<'_>) -> Result<Membership, String> {
+async fn members_of(url: &Url, reach: &Reach<'_>) -> Result<Membership, PeerHttpError> {
     let answer = time::timeout(reach.timeout, page(url, "/members", reach)).await;
-    let silent = |_| format!("{url}: no answer within {:?}", reach.timeout);
+    let silent = |_| PeerHttpError::Timeout { url: url.to_string(), after: reach.timeout };
     let (answer, cluster) = answer.map_err(silent)??;
-    let cluster = cluster.ok_or("the answer has no header x-etcd-cluster-id")?;
+    let cluster = cluster.ok_or(PeerHttpError::Missing("header x-etcd-cluster-id"))?;
     let members = serde_json::from_slice(&answer).map_err(described)?;
     Ok(Membership { cluster, members, first_revision: None })
 }
@@ -280,7 +296,7 @@ async fn page(
     url: &Url,
     path: &str,
     reach: &Reach<'_>,
-) -> Result<(Bytes, Option<ClusterId>), String> {
+) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
     request(url, path, None, reach).await
 }
 
@@ -290,7 +306,7 @@ async fn request(
     path: &str,
     body: Option<String>,
     reach: &Reach<'_>,
-) -> Result<(Bytes, Option<ClusterId>), String> {
+) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
     match url.scheme() {
         Scheme::Http => {
             let stream = reach.connector.connect_plain(url.host(), url.port()).await;
@@ -301,7 +317,8 @@ async fn request(
             exchange(stream.map_err(described)?, url, path, body).await
         }
         Scheme::Unix | Scheme::Unixs => {
-            let Target { uri, .. } = Target::parse(url.as_str(), false)?;
+            let Target { uri, .. } =
+                Target::parse(url.as_str(), false).map_err(PeerHttpError::InvalidUrl)?;
             let uri: Uri = uri.parse().map_err(described)?;
             let mut connector = reach.connector.clone().with_unix_socket(url.host());
             let stream = connector.call(uri).await.map_err(described)?;
@@ -320,7 +337,7 @@ async fn exchange(
     url: &Url,
     path: &str,
     body: Option<String>,
-) -> Result<(Bytes, Option<ClusterId>), String> {
+) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
     let request = Request::builder()
         .method(if body.is_some() { Method::PUT } else { Method::GET })
         .uri(path)
@@ -330,9 +347,13 @@ async fn exchange(
         .map_err(described)?;
     let connection = Connection::over(TokioIo::new(stream)).await.map_err(described)?;
     let answer = connection.exchange(request, ANSWER_BYTES_MAX).await;
-    let answer = answer.map_err(|error| innermost(&*error))?;
+    let answer = answer.map_err(|error| PeerHttpError::Failed(innermost(&*error)))?;
     if answer.status() != StatusCode::OK {
-        return Err(format!("{url}{path}: unexpected http status {}", answer.status()));
+        return Err(PeerHttpError::Status {
+            url: url.to_string(),
+            path: path.to_string(),
+            status: answer.status(),
+        });
     }
     let cluster = answer
         .headers()
@@ -342,6 +363,6 @@ async fn exchange(
     Ok((answer.into_body(), cluster))
 }
 
-fn described(error: impl Error + 'static) -> String {
-    innermost(&error)
+fn described(error: impl Error + 'static) -> PeerHttpError {
+    PeerHttpError::Failed(innermost(&error))
 }

@@ -141,7 +141,8 @@ impl Plan {
     pub(crate) fn new(
         CheckedConfig { config, chosen, release }: CheckedConfig,
     ) -> Result<Self, Error> {
-        let audit = AuditWriter::start(&config.cluster.audit).map_err(Error::Log)?;
+        let audit =
+            AuditWriter::start(&config.cluster.audit).map_err(|why| Error::Log(why.to_string()))?;
         let security = Security::open(&config, &*chosen.transport)?;
         let data = DataDir::at(&config.site(), &chosen.stores);
         let mut resources = Resources::default();

@@ -77,7 +77,7 @@ pub fn run_of(
     raise_descriptors_max();
     let configured = LogConfig::from_settings(&settings)
         .map_err(Error::from)
-        .and_then(|log| Log::open(&log).map_err(Error::Log))
+        .and_then(|log| Log::open(&log).map_err(|why| Error::Log(why.to_string())))
         .and_then(|log| Ok((log, Config::from_settings(&settings)?)))
         .and_then(|(log, config)| {
             // A part that is not available is reported like an invalid flag.
@@ -172,7 +172,8 @@ where
 {
     raise_descriptors_max();
     let level = if level >= Level::DEBUG { LogLevel::Debug } else { LogLevel::Info };
-    let log = Log::open(&LogConfig { level, ..LogConfig::default() })?;
+    let log = Log::open(&LogConfig { level, ..LogConfig::default() })
+        .map_err(|error| error.to_string())?;
     // A program may have installed a log. That log is used then.
     drop(tracing::dispatcher::set_global_default(Dispatch::new(log)));
     runtime().map_err(|error| error.to_string())?.block_on(async {

@@ -60,6 +60,15 @@ impl Pages {
     }
 }
 
+/// Why a health check fails. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+enum HealthFailure {
+    #[error("GET ERROR:{0}")]
+    Get(client::Error),
+    #[error("WATCH TIMEOUT")]
+    WatchTimeout,
+}
+
 async fn cluster_health(State(pages): State<Arc<Pages>>) -> Response {
     health(read(&pages.cluster).await)
 }
@@ -70,23 +79,23 @@ async fn proxy_health(State(pages): State<Arc<Pages>>) -> Response {
     }
     // As in etcd, any answer counts, because the proxy may lack the permission to watch.
     let watching = timeout(WATCHING, pages.proxy.watch(Watch::new(KEY))).await;
-    health(watching.map(drop).map_err(|_| "WATCH TIMEOUT".to_owned()))
+    health(watching.map(drop).map_err(|_| HealthFailure::WatchTimeout))
 }
 
 /// Reads a key. A cluster that refuses the proxy, which has no user, has answered too.
-async fn read(client: &Client) -> Result<(), String> {
+async fn read(client: &Client) -> Result<(), HealthFailure> {
     let client = client.with_timeout(Some(READING));
     match client.get(Get::new(KEY)).await {
         Err(error) if !matches!(error.reason(), Reason::PermissionDenied | Reason::UserEmpty) => {
-            Err(format!("GET ERROR:{error}"))
+            Err(HealthFailure::Get(error))
         }
         _ => Ok(()),
     }
 }
 
-fn health(checked: Result<(), String>) -> Response {
+fn health(checked: Result<(), HealthFailure>) -> Response {
     let Err(reason) = checked else { return r#"{"health":"true","reason":""}"#.into_response() };
-    let output = format!(r#"{{"health":"false","reason":{}}}"#, Value::from(reason));
+    let output = format!(r#"{{"health":"false","reason":{}}}"#, Value::from(reason.to_string()));
     let code = StatusCode::SERVICE_UNAVAILABLE;
     warn!("output" = output, "status-code" = code.as_u16(), "/health error");
     failure(code, output + "\n")

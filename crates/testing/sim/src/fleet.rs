@@ -324,7 +324,10 @@ impl Fleet<'_> {
         });
         let answers = (0..self.machines.len()).map(|other| {
             let presence = self.presence(other).filter(|_| self.reaches(at, other));
-            (other.to_string(), presence.ok_or_else(|| "timed out".into()))
+            (
+                other.to_string(),
+                presence.ok_or_else(|| lifecycle::discovery::NoResponse("timed out".into())),
+            )
         });
         DiscoveryRound {
             urls: vec![at.to_string()],

@@ -7,6 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::request::Builder;
 use axum::http::{Response, StatusCode, Uri, header};
 use bytes::Bytes;
+use links::LinkError;
 use tls::{ConnectError, ConnectErrorKind, Connector, Settings, http1, innermost};
 use tower_service::Service;
 use urls::{Target, Url};
@@ -48,7 +49,8 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) async fn open(connector: &Connector, url: &str) -> Result<Self, DialError> {
-        let (mut connector, uri) = route(connector, url).map_err(DialError::Absent)?;
+        let (mut connector, uri) =
+            route(connector, url).map_err(|why| DialError::Absent(why.to_string()))?;
         let host = uri.authority().map(ToString::to_string).unwrap_or_default();
         let stream =
             connector.call(uri).await.map_err(|error| match ConnectError::of(&error).kind {
@@ -69,31 +71,35 @@ impl Connection {
         &mut self,
         request: Builder,
         body: Body,
-    ) -> Result<Response<Body>, String> {
+    ) -> Result<Response<Body>, LinkError> {
         let request = request.header(header::HOST, self.host.as_str()).body(body);
-        let request = request.map_err(|error| error.to_string())?;
-        self.sender.ready().await.map_err(|error| innermost(&error))?;
+        let request = request.map_err(LinkError::invalid_url)?;
+        self.sender.ready().await.map_err(LinkError::broken)?;
         let response = self.sender.send(request).await;
-        Ok(response.map_err(|error| innermost(&error))?.map(Body::new))
+        Ok(response.map_err(LinkError::broken)?.map(Body::new))
     }
 
     /// Sends a request, and reads the whole response.
-    pub(crate) async fn exchange(&mut self, request: Builder, body: Body) -> Result<Reply, String> {
+    pub(crate) async fn exchange(
+        &mut self,
+        request: Builder,
+        body: Body,
+    ) -> Result<Reply, LinkError> {
         let response = self.send(request, body).await?;
         Reply::read(response).await
     }
 }
 
 /// The connector and the URI for a peer's URL.
-fn route(connector: &Connector, url: &str) -> Result<(Connector, Uri), String> {
-    let Target { uri, socket } = Target::parse(url, false)?;
+fn route(connector: &Connector, url: &str) -> Result<(Connector, Uri), LinkError> {
+    let Target { uri, socket } = Target::parse(url, false).map_err(LinkError::invalid_url)?;
     let mut connector = connector.clone();
     if let Some(path) = socket {
         // The path in the URL may contain escapes.
         let path = url.parse::<Url>().map_or(path, |url| url.host().to_owned());
         connector = connector.with_unix_socket(path);
     }
-    Ok((connector, uri.parse::<Uri>().map_err(|error| error.to_string())?))
+    Ok((connector, uri.parse::<Uri>().map_err(LinkError::invalid_url)?))
 }
 
 /// A whole response.
@@ -104,10 +110,10 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    pub(crate) async fn read(response: Response<Body>) -> Result<Self, String> {
+    pub(crate) async fn read(response: Response<Body>) -> Result<Self, LinkError> {
         let status = response.status();
         let body = to_bytes(response.into_body(), REPLY_BYTES_MAX).await;
-        Ok(Self { status, body: body.map_err(|error| innermost(&error))? })
+        Ok(Self { status, body: body.map_err(LinkError::broken)? })
     }
 
     /// The beginning of the body as text, without the line feed that ends etcd's errors.

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::request::Builder;
 use bytes::Bytes;
+use links::LinkError;
 use parking_lot::Mutex;
 use tls::Connector;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -149,21 +150,21 @@ impl PeerConnections {
 pub(crate) enum ExchangeError {
     /// The peer has not received the request.
     #[error("{0}")]
-    Unsent(String),
+    Unsent(LinkError),
     /// The peer may have acted on the request.
     #[error("{0}")]
-    Unanswered(String),
+    Unanswered(LinkError),
 }
 
 /// Opens a new connection to the peer.
-pub(crate) async fn dial(line: &PeerLink) -> Result<Connection, String> {
+pub(crate) async fn dial(line: &PeerLink) -> Result<Connection, LinkError> {
     line.attempt(dial_current_url(line)).await
 }
 
-async fn dial_current_url(line: &PeerLink) -> Result<Connection, String> {
-    let url = line.url().ok_or("the peer has no URL")?;
+async fn dial_current_url(line: &PeerLink) -> Result<Connection, LinkError> {
+    let url = line.url().ok_or(LinkError::NoUrl)?;
     let connection = Connection::open(&line.local.dialer.connector, url).await;
-    connection.map_err(|why| format!("cannot connect to {url}: {why}"))
+    connection.map_err(|why| LinkError::Connect(url.to_owned(), why.to_string()))
 }
 
 /// Sends a request on an idle connection or on a new one. It is never sent twice, because a
@@ -189,14 +190,18 @@ pub(crate) async fn exchange(
 }
 
 /// Adds this member's introduction to a request. Fails in a closed cluster.
-pub(crate) fn introduced(line: &PeerLink, request: Builder) -> Result<Builder, String> {
-    let version = line.local.dialer.open_at().ok_or(CLOSED)?;
+pub(crate) fn introduced(line: &PeerLink, request: Builder) -> Result<Builder, LinkError> {
+    let version = line.local.dialer.open_at().ok_or(LinkError::Protocol(CLOSED))?;
     Ok(wire::introduce(request, &line.local.options, version))
 }
 
 /// Whether the peer has accepted a message or a snapshot that was posted.
-pub(crate) fn verdict(line: &PeerLink, reply: &Reply) -> Result<(), String> {
-    if reply.status == StatusCode::NO_CONTENT { Ok(()) } else { Err(rejection(line, reply)) }
+pub(crate) fn verdict(line: &PeerLink, reply: &Reply) -> Result<(), LinkError> {
+    if reply.status == StatusCode::NO_CONTENT {
+        Ok(())
+    } else {
+        Err(LinkError::Rejected(rejection(line, reply)))
+    }
 }
 
 /// Why the peer has rejected a stream, a message or a snapshot. If the reason is that this member

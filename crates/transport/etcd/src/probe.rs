@@ -162,7 +162,7 @@ async fn check_cluster(
     if *expected == ExpectedCluster::Any {
         return Ok(());
     }
-    let failed = |why: String| ProbeError::Failed(format!("{MEMBERS_PATH}: {why}"));
+    let failed = |why: links::LinkError| ProbeError::Failed(format!("{MEMBERS_PATH}: {why}"));
     let response = connection.send(Request::get(MEMBERS_PATH), Body::empty()).await;
     let response = response.map_err(failed)?;
     let Some(cluster) = wire::cluster(response.headers()) else { return Ok(()) };

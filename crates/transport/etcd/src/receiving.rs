@@ -5,8 +5,8 @@ use std::time::Instant;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use futures_util::StreamExt;
+use links::LinkError;
 use proto::raftpb::{Message, MessageType};
-use tls::innermost;
 use tokio::time;
 use tracing::{debug, info, warn};
 use units::NodeId;
@@ -83,15 +83,15 @@ async fn keep_reading(line: &PeerLink, kind: StreamKind) {
 async fn session(line: &PeerLink, kind: StreamKind) -> String {
     let mut connection = match link::dial(line).await {
         Ok(connection) => connection,
-        Err(why) => return why,
+        Err(why) => return why.to_string(),
     };
     let timeout = line.local.options.connect_timeout.max(STALL_MAX);
     let opened = time::timeout(timeout, open(line, &mut connection, kind)).await;
-    let body = match opened.unwrap_or_else(|_| Err("the peer did not answer in time".to_owned())) {
+    let body = match opened.unwrap_or_else(|_| Err(LinkError::NoResponse)) {
         Ok(body) => body,
         Err(why) => {
             line.try_next_url();
-            return why;
+            return why.to_string();
         }
     };
     line.set_open(kind.lane(), Some(Instant::now()));
@@ -105,7 +105,7 @@ async fn session(line: &PeerLink, kind: StreamKind) -> String {
         Ok(()) => "the peer ended the stream".to_owned(),
         Err(why) => {
             line.meter.broken();
-            why
+            why.to_string()
         }
     }
 }
@@ -114,7 +114,7 @@ async fn open(
     line: &PeerLink,
     connection: &mut Connection,
     kind: StreamKind,
-) -> Result<Body, String> {
+) -> Result<Body, LinkError> {
     let path = format!("{STREAM_PREFIX}{}/{}", kind.name(), line.local.options.id);
     let request = Request::get(path).header(RAFT_TO, line.peer.id.to_string());
     let response = connection.send(link::introduced(line, request)?, Body::empty()).await?;
@@ -122,23 +122,23 @@ async fn open(
         return Ok(response.into_body());
     }
     let reply = Reply::read(response).await?;
-    Err(link::rejection(line, &reply))
+    Err(LinkError::Rejected(link::rejection(line, &reply)))
 }
 
-async fn read(line: &PeerLink, kind: StreamKind, body: Body) -> Result<(), String> {
+async fn read(line: &PeerLink, kind: StreamKind, body: Body) -> Result<(), LinkError> {
     let options = &line.local.options;
     let mut decoder = StreamDecoder::new(kind, line.peer.id, options.id, options.frame_bytes_max);
     let mut chunks = body.into_data_stream();
     loop {
         let chunk = match time::timeout(STALL_MAX, chunks.next()).await {
-            Ok(Some(chunk)) => chunk.map_err(|error| innermost(&error))?,
+            Ok(Some(chunk)) => chunk.map_err(LinkError::broken)?,
             Ok(None) => return Ok(()),
-            Err(_) => return Err(format!("the peer sent nothing for {STALL_MAX:?}")),
+            Err(_) => return Err(LinkError::Silent(STALL_MAX)),
         };
         line.meter.received(chunk.len());
         decoder.push(&chunk);
-        while let Some(message) = decoder.poll()? {
-            deliver(&line.local, line.peer.id, message)?;
+        while let Some(message) = decoder.poll().map_err(LinkError::Protocol)? {
+            deliver(&line.local, line.peer.id, message).map_err(LinkError::Protocol)?;
         }
     }
 }

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::http::{Request, header};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use links::LinkError;
 use links::lane_name;
 use proto::raftpb::MessageType;
 use tokio::sync::mpsc;
@@ -46,7 +47,7 @@ pub(crate) async fn run(line: &PeerLink, lane: Lane) {
             if let Err(why) = transmit(line, kind, message).await {
                 // Waiting frames would be outdated when the next attempt succeeds.
                 queue.clear();
-                report_loss(line, lane, &why, &mut complained);
+                report_loss(line, lane, &why.to_string(), &mut complained);
                 break;
             }
             complained.clear();
@@ -69,9 +70,9 @@ fn report_loss(line: &PeerLink, lane: Lane, why: &str, complained: &mut String) 
     }
 }
 
-async fn transmit(line: &PeerLink, kind: MessageType, message: Bytes) -> Result<(), String> {
+async fn transmit(line: &PeerLink, kind: MessageType, message: Bytes) -> Result<(), LinkError> {
     if line.local.dialer.open_at().is_none() {
-        return Err(CLOSED.to_owned());
+        return Err(LinkError::Protocol(CLOSED));
     }
     let connections = line.kept();
     let attached = |stream: StreamKind| Some((stream, connections.writer(stream)?));
@@ -82,17 +83,19 @@ async fn transmit(line: &PeerLink, kind: MessageType, message: Bytes) -> Result<
     let written = writer.send_timeout(stream.record(&message), STALL_MAX).await;
     written.map_err(|_| {
         connections.detach(stream, &writer);
-        format!("the peer does not read the stream {}", stream.name())
+        LinkError::StreamBlocked(stream.name())
     })
 }
 
 /// Sends one message through the pipeline.
-async fn post(line: &PeerLink, message: Bytes) -> Result<(), String> {
+async fn post(line: &PeerLink, message: Bytes) -> Result<(), LinkError> {
     let request = Request::post(PIPELINE_PATH).header(header::CONTENT_TYPE, PROTOBUF);
     let exchange = link::exchange(line, link::introduced(line, request)?, message);
     match time::timeout(line.local.options.call_timeout, exchange).await {
-        Ok(reply) => link::verdict(line, &reply.map_err(|error| error.to_string())?),
-        Err(_) => Err("the peer did not answer in time".to_owned()),
+        Ok(reply) => {
+            link::verdict(line, &reply.map_err(|error| LinkError::Broken(error.to_string()))?)
+        }
+        Err(_) => Err(LinkError::NoResponse),
     }
 }
 

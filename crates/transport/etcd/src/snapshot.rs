@@ -9,6 +9,7 @@ use axum::http::{Request, header};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use links::LinkError;
 use links::{OutgoingSnapshot, Piece, SILENCE_MAX, TransferError};
 use prost::Message as _;
 use proto::raftpb::MessageType;
@@ -42,20 +43,23 @@ pub(crate) async fn transmit(
 }
 
 /// Reports every failure as a rejection, so that an error of the source takes precedence.
-async fn carry(
-    line: &PeerLink,
-    pieces: mpsc::Receiver<Piece>,
-) -> Result<Result<(), String>, String> {
-    Ok(upload(line, pieces).await)
+async fn carry(line: &PeerLink, pieces: mpsc::Receiver<Piece>) -> Result<(), TransferError> {
+    upload(line, pieces).await.map_err(|error| TransferError::Rejected(error.to_string()))
 }
 
-async fn upload(line: &PeerLink, mut pieces: mpsc::Receiver<Piece>) -> Result<(), String> {
-    let Some(Piece::Header(head)) = pieces.recv().await else { return Err(UNREAD.to_owned()) };
-    let message = head.strip_prefix(ETCD_SNAPSHOT).ok_or("the snapshot is not in etcd's format")?;
-    check(message, line.local.options.id, line.peer.id)?;
+async fn upload(line: &PeerLink, mut pieces: mpsc::Receiver<Piece>) -> Result<(), LinkError> {
+    let Some(Piece::Header(head)) = pieces.recv().await else {
+        return Err(LinkError::Protocol(UNREAD));
+    };
+    let message = head
+        .strip_prefix(ETCD_SNAPSHOT)
+        .ok_or(LinkError::Protocol("the snapshot is not in etcd's format"))?;
+    check(message, line.local.options.id, line.peer.id).map_err(LinkError::Protocol)?;
     let announcement = StreamKind::Messages.record(message);
     // The source may take long for its first chunk, and etcd ends an upload that pauses.
-    let Some(Piece::Content(first)) = pieces.recv().await else { return Err(UNREAD.to_owned()) };
+    let Some(Piece::Content(first)) = pieces.recv().await else {
+        return Err(LinkError::Protocol(UNREAD));
+    };
     let request =
         Request::post(SNAPSHOT_PATH).header(header::CONTENT_TYPE, "application/octet-stream");
     let request = link::introduced(line, request)?;
@@ -68,7 +72,7 @@ async fn upload(line: &PeerLink, mut pieces: mpsc::Receiver<Piece>) -> Result<()
         tokio::select! {
             reply = &mut sending => return link::verdict(line, &reply?),
             moved = time::timeout(PROGRESS_TIMEOUT, progress.notified()) => {
-                moved.map_err(|_| format!("the peer accepted nothing for {PROGRESS_TIMEOUT:?}"))?;
+                moved.map_err(|_| LinkError::Stalled(PROGRESS_TIMEOUT))?;
             }
         }
     }
@@ -99,16 +103,17 @@ pub(crate) async fn read_announcement(
     body: Body,
     from: NodeId,
     to: NodeId,
-) -> Result<AnnouncedSnapshot, String> {
+) -> Result<AnnouncedSnapshot, LinkError> {
     let mut chunks = body.into_data_stream();
     let mut buffer = BytesMut::new();
     fill(&mut buffer, &mut chunks, NUMBER_BYTES).await?;
     let length = at_most(buffer.get_u64(), MESSAGE_BYTES_MAX);
-    let length = length.ok_or("the snapshot's message exceeds the size limit")?;
+    let length =
+        length.ok_or(LinkError::Protocol("the snapshot's message exceeds the size limit"))?;
     // The file has at least one byte.
     fill(&mut buffer, &mut chunks, length + 1).await?;
     let message = buffer.split_to(length);
-    check(&message, from, to)?;
+    check(&message, from, to).map_err(LinkError::Protocol)?;
     let rest = chunks.map_err(unreadable);
     let content = stream::iter([Ok(buffer.freeze())]).chain(rest).boxed();
     Ok(AnnouncedSnapshot { header: [ETCD_SNAPSHOT, &message[..]].concat().into(), content })
@@ -123,12 +128,14 @@ async fn fill(
     buffer: &mut BytesMut,
     chunks: &mut BodyDataStream,
     bytes: usize,
-) -> Result<(), String> {
+) -> Result<(), LinkError> {
     while buffer.len() < bytes {
         match time::timeout(SILENCE_MAX, chunks.next()).await {
-            Ok(Some(chunk)) => buffer.extend_from_slice(&chunk.map_err(|error| innermost(&error))?),
-            Ok(None) => return Err("the snapshot ends before its file begins".to_owned()),
-            Err(_) => return Err(format!("the peer sent nothing for {SILENCE_MAX:?}")),
+            Ok(Some(chunk)) => buffer.extend_from_slice(&chunk.map_err(LinkError::broken)?),
+            Ok(None) => {
+                return Err(LinkError::Protocol("the snapshot ends before its file begins"));
+            }
+            Err(_) => return Err(LinkError::Silent(SILENCE_MAX)),
         }
     }
     Ok(())

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
+use links::LinkError;
 use tls::{ConnectError, ConnectErrorKind, Stream, innermost};
 use tokio::sync::oneshot;
 use tokio::time;
@@ -28,7 +29,7 @@ use crate::wire::generated::Nothing;
 use crate::wire::generated::peer_client::PeerClient;
 
 /// The connection for requests. Opens it if there is none.
-pub(crate) async fn channel(line: &PeerLink) -> Result<Arc<Channel>, String> {
+pub(crate) async fn channel(line: &PeerLink) -> Result<Arc<Channel>, LinkError> {
     let connect = async {
         // Another request may have opened it while this one waited.
         if let Some(channel) = line.kept() {
@@ -52,14 +53,17 @@ pub(crate) fn forget_if_lost(line: &PeerLink, channel: &Arc<Channel>, status: &S
 
 /// Opens a connection to the peer at the current URL, through a tunnel if gRPC does not pass. Call
 /// this only within [`PeerLink::attempt`](links::PeerLink::attempt).
-pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, String> {
+pub(crate) async fn dial(line: &PeerLink) -> Result<Channel, LinkError> {
     dial_with(line, TEST_TIMEOUT).await
 }
 
 /// Like [`dial`], with another timeout for pings.
-pub(crate) async fn dial_with(line: &PeerLink, ping_timeout: Duration) -> Result<Channel, String> {
-    let url = line.url().ok_or("the peer has no URL")?;
-    let in_vain = |why: String| format!("cannot connect to {url}: {why}");
+pub(crate) async fn dial_with(
+    line: &PeerLink,
+    ping_timeout: Duration,
+) -> Result<Channel, LinkError> {
+    let url = line.url().ok_or(LinkError::NoUrl)?;
+    let in_vain = |why: String| LinkError::Connect(url.to_owned(), why);
     let direct = match directly(line, url, ping_timeout).await {
         Ok(channel) => return Ok(channel),
         Err(Failure::NoConnection(why)) => return Err(in_vain(why)),
@@ -79,7 +83,7 @@ pub(crate) async fn dial_with(line: &PeerLink, ping_timeout: Duration) -> Result
     }
     let id = line.peer.id;
     info!("remote-peer-id" = %id, "why" = direct, "gRPC does not reach the peer; using HTTP/1.1");
-    over(url, tunnel, ping_timeout).await.map_err(in_vain)
+    over(url, tunnel, ping_timeout).await.map_err(|error| in_vain(error.to_string()))
 }
 
 /// Why a peer is not reached by gRPC.
@@ -105,7 +109,8 @@ async fn directly(line: &PeerLink, url: &str, ping_timeout: Duration) -> Result<
         })?;
     let (open, closed) = oneshot::channel();
     let socket = Box::new(Pin::new(Watched { socket: socket.into_inner(), _open: open }));
-    let channel = over(url, socket, ping_timeout).await.map_err(Failure::NoGrpc)?;
+    let channel =
+        over(url, socket, ping_timeout).await.map_err(|why| Failure::NoGrpc(why.to_string()))?;
     let why = match time::timeout(line.local.options.connect_timeout, echo(channel.clone())).await {
         Ok(Ok(())) => return Ok(channel),
         // Releases up to 0.1.2 have neither this method nor tunnels.
@@ -155,10 +160,10 @@ async fn over(
     url: &str,
     socket: Box<dyn Stream>,
     ping_timeout: Duration,
-) -> Result<Channel, String> {
-    let uri = Target::parse(url, false)?.uri;
+) -> Result<Channel, LinkError> {
+    let uri = Target::parse(url, false).map_err(LinkError::invalid_url)?.uri;
     let endpoint = Endpoint::from_shared(uri)
-        .map_err(|error| error.to_string())?
+        .map_err(LinkError::invalid_url)?
         .http2_keep_alive_interval(TEST_INTERVAL)
         .keep_alive_timeout(ping_timeout)
         // Between two requests, the connection for requests has no open stream. Without pings, only
@@ -170,7 +175,7 @@ async fn over(
         // the whole life of a connection, and closes it after 1,024 of them.
         .http2_max_local_error_reset_streams(None);
     let connected = endpoint.connect_with_connector(Once(Some(socket))).await;
-    connected.map_err(|error| innermost(&error))
+    connected.map_err(LinkError::broken)
 }
 
 /// Gives its connection once and then fails. Otherwise `tonic` would replace a lost connection by

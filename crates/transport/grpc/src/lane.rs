@@ -7,6 +7,7 @@ use std::time::Instant;
 use futures_util::StreamExt;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use links::LinkError;
 use links::{Refusal, lane_name};
 use tls::innermost;
 use tokio::time;
@@ -58,7 +59,7 @@ pub(crate) async fn run(line: Arc<PeerLink>, lane: Lane) {
 async fn session(line: &PeerLink, lane: Lane) -> String {
     let answer = match line.attempt(open(line, lane)).await {
         Ok(answer) => answer,
-        Err(why) => return why,
+        Err(why) => return why.to_string(),
     };
     let _counted = line.count_outgoing();
     line.set_open(lane, Some(Instant::now()));
@@ -109,13 +110,13 @@ async fn upgrade(line: &PeerLink, lane: Lane) -> TokioIo<Upgraded> {
 
 /// Connects and opens the lane's stream. The peer sends no messages on it, but it ends the stream
 /// to refuse this member.
-async fn open(line: &PeerLink, lane: Lane) -> Result<Response<Streaming<Nothing>>, String> {
+async fn open(line: &PeerLink, lane: Lane) -> Result<Response<Streaming<Nothing>>, LinkError> {
     let mut client = PeerClient::new(dial(line).await?);
     let batches = line.queues[lane as usize].outgoing().map(|frames| Batch { frames });
     let request = lane_request(line, lane, batches);
     let answer = time::timeout(line.local.options.connect_timeout, client.frames(request)).await;
-    let answer = answer.map_err(|_| "the peer did not answer in time".to_owned())?;
-    answer.map_err(|status| reason(line, &status))
+    let answer = answer.map_err(|_| LinkError::NoResponse)?;
+    answer.map_err(|status| LinkError::Rejected(reason(line, &status)))
 }
 
 /// Why a stream ended. If the peer refuses this member as removed, reports that to the sink.

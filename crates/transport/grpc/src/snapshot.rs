@@ -28,7 +28,8 @@ pub(crate) async fn transmit(
     departing: OutgoingSnapshot,
 ) -> Result<u64, TransferError> {
     let channel = line.attempt(dial_with(&line, PING_TIMEOUT)).await;
-    let client = PeerClient::new(channel.map_err(TransferError::Unreachable)?);
+    let client =
+        PeerClient::new(channel.map_err(|why| TransferError::Unreachable(why.to_string()))?);
     departing.carry(&line.local, |pieces| carry(&line, client, pieces)).await
 }
 
@@ -36,7 +37,7 @@ async fn carry(
     line: &PeerLink,
     mut client: PeerClient<Channel>,
     pieces: Receiver<Piece>,
-) -> Result<Result<(), String>, String> {
+) -> Result<(), TransferError> {
     let progress = Arc::new(AtomicU64::new(0));
     let made = Arc::clone(&progress);
     let pieces = stream::unfold(pieces, |mut pieces| async {
@@ -51,14 +52,16 @@ async fn carry(
     loop {
         match time::timeout(SILENCE_MAX, &mut sending).await {
             Ok(answer) => {
-                let Verdict { taken, reason } = answer.map_err(described)?.into_inner();
-                return Ok(if taken { Ok(()) } else { Err(reason) });
+                let Verdict { taken, reason } =
+                    answer.map_err(described).map_err(TransferError::Interrupted)?.into_inner();
+                return if taken { Ok(()) } else { Err(TransferError::Rejected(reason)) };
             }
             Err(_) if progress.load(Ordering::Relaxed) != seen => {
                 seen = progress.load(Ordering::Relaxed);
             }
             Err(_) => {
-                return Err(format!("the peer accepted nothing for {} s", SILENCE_MAX.as_secs()));
+                let why = format!("the peer accepted nothing for {} s", SILENCE_MAX.as_secs());
+                return Err(TransferError::Interrupted(why));
             }
         }
     }

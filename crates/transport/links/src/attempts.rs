@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
+use crate::LinkError;
+
 /// The pause after the first failed attempt. etcd's members retry at this interval.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
@@ -29,7 +31,7 @@ pub(crate) struct Attempts {
 /// The latest failed attempt. There is none after the peer has answered.
 #[derive(Debug)]
 struct Failure {
-    reason: String,
+    reason: LinkError,
     pause: Duration,
     /// When the next attempt may begin.
     retry_at: Instant,
@@ -40,8 +42,8 @@ impl Attempts {
     /// another attempt is under way.
     pub(crate) async fn attempt<T>(
         &self,
-        connect: impl Future<Output = Result<T, String>>,
-    ) -> Result<T, String> {
+        connect: impl Future<Output = Result<T, LinkError>>,
+    ) -> Result<T, LinkError> {
         let _turn = self.turn.lock().await;
         // This check follows the wait for the turn, so that callers that waited share the failure.
         // Otherwise each of them would need a timeout of its own to find out that the peer is away.
@@ -90,7 +92,7 @@ impl Attempts {
         time::sleep_until(lost).await;
     }
 
-    fn recent_failure(&self) -> Option<String> {
+    fn recent_failure(&self) -> Option<LinkError> {
         let failure = self.failure.lock();
         let recent = failure.as_ref().filter(|failure| Instant::now() < failure.retry_at);
         recent.map(|failure| failure.reason.clone())

@@ -38,6 +38,7 @@
 //! [`Peers`], then [`PeerLink`].
 
 mod attempts;
+mod error;
 mod inbound;
 mod introduction;
 mod meter;
@@ -52,6 +53,7 @@ mod snapshot;
 #[cfg(feature = "suite")]
 pub mod suite;
 
+pub use self::error::LinkError;
 pub use self::inbound::ConnectionSource;
 pub use self::introduction::{Introduction, Refusal, lane_name};
 pub use self::meter::{Meter, Meters};

@@ -12,6 +12,7 @@ use tokio::time;
 use tracing::{info, warn};
 use transport::{CallError, Lane, Peer};
 
+use crate::LinkError;
 use crate::attempts::Attempts;
 use crate::inbound::LaneRoutes;
 use crate::presence::{OpenStream, Presence};
@@ -279,8 +280,8 @@ impl<D: Dialer> PeerLink<D> {
     /// When this attempt fails, or when the pause after a failed attempt is not over.
     pub async fn attempt<T>(
         &self,
-        connect: impl Future<Output = Result<T, String>>,
-    ) -> Result<T, String> {
+        connect: impl Future<Output = Result<T, LinkError>>,
+    ) -> Result<T, LinkError> {
         let connect = async {
             let outcome = connect.await;
             if outcome.is_err() {

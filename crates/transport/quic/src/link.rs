@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;
 
+use links::LinkError;
 use links::{Introduction, Refusal};
 use quinn::{Connection, ConnectionError};
 use tokio::time;
@@ -66,18 +67,19 @@ async fn session(line: &PeerLink, life: u64) -> String {
         let connected = connected.await;
         let late = |_| Err(End::of("the peer did not answer in time"));
         let connected = connected.unwrap_or_else(late);
-        let (connection, peers_life) = connected.map_err(|end| end.reason(line))?;
+        let (connection, peers_life) =
+            connected.map_err(|end| LinkError::Broken(end.reason(line)))?;
         // The attempt includes the lanes, so that a failure to open them also prolongs the next
         // pause.
         match lanes(&connection).await {
             Ok(lanes) => Ok((connection, peers_life, lanes)),
-            Err(broken) => Err(ended(&connection, broken).reason(line)),
+            Err(broken) => Err(LinkError::Broken(ended(&connection, broken).reason(line))),
         }
     };
     let (connection, peers_life, [mut heartbeat, mut append, mut bulk]) =
         match line.attempt(connect).await {
             Ok(connected) => connected,
-            Err(why) => return why,
+            Err(why) => return why.to_string(),
         };
     let now = Some(Instant::now());
     Lane::ALL.into_iter().for_each(|lane| line.set_open(lane, now));

@@ -66,6 +66,17 @@ pub(crate) fn places() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(CONNECTIONS_MAX))
 }
 
+/// Why the handshake of an incoming connection cannot begin.
+#[derive(Debug, thiserror::Error)]
+enum AcceptError {
+    #[error(transparent)]
+    Certificates(#[from] tls::Error),
+    #[error(transparent)]
+    CipherSuites(#[from] quinn::crypto::rustls::NoInitialCipherSuite),
+    #[error(transparent)]
+    Connection(#[from] quinn::ConnectionError),
+}
+
 impl Service {
     /// Starts to listen on a socket. Must be called within a Tokio runtime.
     pub(crate) fn listen(&self, socket: UdpSocket) -> io::Result<Endpoint> {
@@ -96,10 +107,10 @@ impl Service {
 
     /// The configuration for one handshake. Each handshake reads it again, because the certificate
     /// files may have been replaced.
-    fn config(&self) -> Result<(ServerConfig, Handshake), String> {
-        let handshake = self.acceptor.handshake().map_err(|error| error.to_string())?;
+    fn config(&self) -> Result<(ServerConfig, Handshake), AcceptError> {
+        let handshake = self.acceptor.handshake()?;
         let secured = QuicServerConfig::try_from(handshake.config());
-        let secured = secured.map_err(|error| error.to_string())?;
+        let secured = secured?;
         let mut config = ServerConfig::with_crypto(Arc::new(secured));
         config.transport_config(tuning::transport()).migration(true);
         Ok((config, handshake))
@@ -123,7 +134,7 @@ impl Service {
         let accepted = match self.config() {
             Ok((config, handshake)) => {
                 let connecting = incoming.accept_with(Arc::new(config));
-                connecting.map(|connecting| (connecting, handshake)).map_err(|e| e.to_string())
+                connecting.map(|connecting| (connecting, handshake)).map_err(AcceptError::from)
             }
             Err(error) => {
                 incoming.refuse();
@@ -145,13 +156,13 @@ impl Service {
         let connection = match time::timeout(HANDSHAKE_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => {
-                return complain(from, &handshake_in_words(&error, handshake.refused()));
+                return complain(from, handshake_in_words(&error, handshake.refused()));
             }
             Err(_) => return complain(from, "i/o timeout"),
         };
         if let Err(error) = self.check(&connection).await {
             complain(from, &error);
-            connection.close(wire::BROKEN, error.as_bytes());
+            connection.close(wire::BROKEN, error.to_string().as_bytes());
             return;
         }
         let began = time::timeout(INTRODUCTION_TIMEOUT, self.begin(&connection)).await;
@@ -179,14 +190,14 @@ impl Service {
     }
 
     /// Checks that the client's certificate is valid for the address that it connects from.
-    async fn check(&self, connection: &Connection) -> Result<(), String> {
+    async fn check(&self, connection: &Connection) -> Result<(), tls::Refused> {
         let shown = connection.peer_identity().filter(|_| self.checks_addresses);
         let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
         let Some(certificate) = shown.as_ref().and_then(|shown| shown.first()) else {
             return Ok(());
         };
         let from = connection.remote_address().ip();
-        check_address(certificate, from).await.map_err(|refused| refused.to_string())
+        check_address(certificate, from).await
     }
 
     /// Reads the first stream of a connection. Returns the member's id if it is an introduction
@@ -346,6 +357,6 @@ fn refuse(connection: &Connection, refusal: Refusal) {
 }
 
 /// Logs a rejected connection. The message is etcd's.
-fn complain(from: std::net::SocketAddr, why: &str) {
-    warn!("remote-addr" = %from, "error" = why, "rejected connection on peer endpoint");
+fn complain(from: std::net::SocketAddr, why: impl std::fmt::Display) {
+    warn!("remote-addr" = %from, "error" = %why, "rejected connection on peer endpoint");
 }

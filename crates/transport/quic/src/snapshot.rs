@@ -35,8 +35,8 @@ pub(crate) async fn transmit(
 async fn carry(
     (mut send, mut recv): (SendStream, RecvStream),
     mut pieces: Receiver<Piece>,
-) -> Result<Result<(), String>, String> {
-    send.set_priority(SNAPSHOT_PRIORITY).map_err(|error| error.to_string())?;
+) -> Result<(), TransferError> {
+    send.set_priority(SNAPSHOT_PRIORITY).map_err(interrupted)?;
     let sending = async {
         send.write_all(&[wire::SNAPSHOT]).await?;
         while let Some(piece) = pieces.recv().await {
@@ -47,24 +47,30 @@ async fn carry(
         }
         Ok::<_, Broken>(send.finish())
     };
-    let silent = |_| Err(format!("the peer sent no verdict within {} s", SILENCE_MAX.as_secs()));
+    let silent = |_| {
+        Err(interrupted(format!("the peer sent no verdict within {} s", SILENCE_MAX.as_secs())))
+    };
     let mut verdict = std::pin::pin!(read_verdict(&mut recv));
     tokio::select! {
-        verdict = &mut verdict => return verdict.map_err(|broken| broken.to_string()),
+        verdict = &mut verdict => return verdict,
         // Sending may have failed because the peer rejected the snapshot. The verdict says why.
         _ = sending => {}
     }
     let verdict = time::timeout(SILENCE_MAX, verdict).await;
-    verdict.map_or_else(silent, |verdict| verdict.map_err(|broken| broken.to_string()))
+    verdict.unwrap_or_else(silent)
 }
 
-async fn read_verdict(recv: &mut RecvStream) -> Result<Result<(), String>, Broken> {
-    let kind = wire::read_kind(recv).await?;
-    let reason = wire::read_record(recv, wire::REASON_BYTES_MAX).await?;
+fn interrupted(why: impl ToString) -> TransferError {
+    TransferError::Interrupted(why.to_string())
+}
+
+async fn read_verdict(recv: &mut RecvStream) -> Result<(), TransferError> {
+    let kind = wire::read_kind(recv).await.map_err(interrupted)?;
+    let reason = wire::read_record(recv, wire::REASON_BYTES_MAX).await.map_err(interrupted)?;
     match kind {
-        TAKEN => Ok(Ok(())),
-        REFUSED => Ok(Err(String::from_utf8_lossy(&reason).into_owned())),
-        _ => Err(Broken::Nonsense("a verdict has an unknown kind")),
+        TAKEN => Ok(()),
+        REFUSED => Err(TransferError::Rejected(String::from_utf8_lossy(&reason).into_owned())),
+        _ => Err(interrupted(Broken::Nonsense("a verdict has an unknown kind"))),
     }
 }
 

@@ -95,7 +95,9 @@ fn new_side(call: &Call, offline: Option<Offline>) -> Result<Settings, Failure> 
             if !is_other {
                 return Err(Failure::arguments(format!("--{twin} needs --to-endpoints")));
             }
-            flags.assign(name, call.flags.string(&twin)).map_err(Failure::arguments)?;
+            flags
+                .assign(name, call.flags.string(&twin))
+                .map_err(|why| Failure::arguments(why.to_string()))?;
         }
     }
     let first = call.settings()?.clone();

@@ -9,7 +9,8 @@ use super::*;
 use crate::json::described;
 
 fn read<M: Message + Default>(method: Method, text: &str) -> Result<M, String> {
-    let encoded = encode(&described(method).input(), text.as_bytes())?;
+    let encoded =
+        encode(&described(method).input(), text.as_bytes()).map_err(|error| error.to_string())?;
     Ok(M::decode(&*encoded).expect("the encoding is well-formed"))
 }
 

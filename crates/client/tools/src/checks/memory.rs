@@ -19,7 +19,7 @@ pub async fn resident_bytes(
     within: Duration,
 ) -> Result<f64, MemoryError> {
     let page = page::get(endpoint, "/metrics", tls, within).await;
-    let (_, page) = page.map_err(MemoryError::Fetch)?;
+    let (_, page) = page.map_err(|why| MemoryError::Fetch(why.to_string()))?;
     let value = page.lines().find_map(|line| line.strip_prefix(MEMORY_METRIC)?.strip_prefix(' '));
     let value = value.ok_or(MemoryError::Missing(MEMORY_METRIC))?;
     value.parse().map_err(|error| MemoryError::Parse(value.to_owned(), error))

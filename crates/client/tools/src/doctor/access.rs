@@ -14,7 +14,9 @@ use tokio::time::{Instant, sleep, timeout};
 use urls::Target;
 
 use super::metrics::Metrics;
+use crate::QueryError;
 use crate::page;
+use crate::query_error::{cause, in_words};
 
 /// How the problem of a member begins that runs, but does not serve clients yet.
 pub(super) const STARTING: &str = "it runs, but is";
@@ -28,7 +30,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Parts of the errors of TLS. Such an error shows that a process listens, and nothing else.
 const TLS_WORDS: [&str; 3] = ["authentication handshake failed", "tls: ", "x509: "];
 
-type Connect = dyn Fn(&str) -> Result<Client, String> + Send + Sync;
+type Connect = dyn Fn(&str) -> Result<Client, QueryError> + Send + Sync;
 type OwnMetrics = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
 
 /// The way to the members of a cluster, with the login of one user.
@@ -56,7 +58,7 @@ pub(super) struct Sample {
     pub(super) contact: Contact,
     pub(super) status: StatusResponse,
     pub(super) took: Duration,
-    pub(super) metrics: Result<Metrics, String>,
+    pub(super) metrics: Result<Metrics, QueryError>,
     /// The bounds, in milliseconds, of the time by which the member's clock is ahead of this one.
     pub(super) clock_ms: Option<RangeInclusive<i64>>,
 }
@@ -89,7 +91,7 @@ impl Access {
     #[must_use]
     pub fn with_connect(
         self,
-        connect: impl Fn(&str) -> Result<Client, String> + Send + Sync + 'static,
+        connect: impl Fn(&str) -> Result<Client, QueryError> + Send + Sync + 'static,
     ) -> Self {
         Self { connect: Some(Arc::new(connect)), ..self }
     }
@@ -132,14 +134,11 @@ impl Access {
         let client = match (&endpoint, &self.connect) {
             (None, _) => Ok(self.client.clone()),
             (Some(url), Some(connect)) => connect(url),
-            (Some(_), None) if self.client.endpoints().is_empty() => {
-                Err("this client has no socket".to_owned())
-            }
-            (Some(url), None) => {
-                self.client.separate(vec![url.clone()]).map_err(|error| error.to_string())
-            }
+            (Some(_), None) if self.client.endpoints().is_empty() => Err(QueryError::NoSocket),
+            (Some(url), None) => self.client.separate(vec![url.clone()]).map_err(QueryError::other),
         };
-        let client = client.map_err(Miss::Unasked)?.with_timeout(Some(self.timeout));
+        let client =
+            client.map_err(|why| Miss::Unasked(why.to_string()))?.with_timeout(Some(self.timeout));
         self.sample(Contact { endpoint, client }).await
     }
 
@@ -157,7 +156,7 @@ impl Access {
                 None => Ok(self.read_own_metrics().await.map(|metrics| (metrics, Some(0..=0)))),
                 Some(endpoint) => match self.metrics(endpoint).await {
                     Err(why) if why.is_refused() => Err(Miss::Down(why.message)),
-                    page => Ok(page.map_err(|why| why.message)),
+                    page => Ok(page.map_err(|why| QueryError::Http(why.message))),
                 },
             }
         };
@@ -181,7 +180,7 @@ impl Access {
         let id = status.header.unwrap_or_default().member_id;
         let page = page.and_then(|(metrics, clock_ms)| match metrics.may_be_of(id) {
             true => Ok((metrics, clock_ms)),
-            false => Err("its endpoint leads to several members".to_owned()),
+            false => Err(QueryError::SharedEndpoint),
         });
         let clock_ms = page.as_ref().ok().and_then(|(_, clock_ms)| clock_ms.clone());
         let metrics = page.map(|(metrics, _)| metrics);
@@ -199,10 +198,10 @@ impl Access {
             .map(String::from)
     }
 
-    async fn read_own_metrics(&self) -> Result<Metrics, String> {
-        let page = self.own_metrics.as_ref().ok_or("it answers at none of its client URLs")?;
+    async fn read_own_metrics(&self) -> Result<Metrics, QueryError> {
+        let page = self.own_metrics.as_ref().ok_or(QueryError::NoClientUrl)?;
         let text = timeout(self.timeout, page()).await;
-        Ok(Metrics::parse(&text.map_err(|_| "no answer within the timeout")?))
+        Ok(Metrics::parse(&text.map_err(|_| QueryError::Timeout)?))
     }
 
     /// The metrics at an endpoint, and the bounds of the offset of its clock.
@@ -246,20 +245,6 @@ impl Miss {
     }
 }
 
-/// The text of an error. For a timeout, it is that of the last attempt.
-pub fn in_words(error: &Error) -> String {
-    match cause(error) {
-        Error::Deadline { .. } => "no answer within the timeout".to_owned(),
-        Error::Connect { message } if message.ends_with("server preface: i/o timeout") => {
-            "the connection is accepted, but nothing answers".to_owned()
-        }
-        Error::Connect { message }
-        | Error::Refused { message, .. }
-        | Error::Transport { message } => message.clone(),
-        error => error.to_string(),
-    }
-}
-
 /// The milliseconds since 1970.
 pub(super) fn now_ms() -> i64 {
     unix_ms(SystemTime::now())
@@ -268,11 +253,4 @@ pub(super) fn now_ms() -> i64 {
 pub(super) fn unix_ms(time: SystemTime) -> i64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     since.as_millis().try_into().unwrap_or(i64::MAX)
-}
-
-fn cause(error: &Error) -> &Error {
-    match error {
-        Error::Deadline { last: Some(last) } => last,
-        error => error,
-    }
 }

@@ -6,6 +6,7 @@ use proto::autopilotpb::{BackupProblem, TimelineStatus};
 use recovery::Timeline;
 
 use super::member_states::{Member, MemberId, Survey};
+use crate::QueryError;
 
 /// Settings by the names of their flags, without dashes in front.
 pub(super) type Flags = BTreeMap<String, String>;
@@ -15,30 +16,30 @@ pub(super) struct Evidence {
     /// The same members, an interval later.
     pub(super) now: Survey,
     /// Whether a linearizable read has reached a quorum.
-    pub(super) read: Result<(), String>,
+    pub(super) read: Result<(), QueryError>,
     /// The hashes of the voters and replicas that are up.
-    pub(super) hashes: Vec<(MemberId, Result<Hashed, String>)>,
+    pub(super) hashes: Vec<(MemberId, Result<Hashed, QueryError>)>,
     /// The command lines of the members that show them.
     pub(super) flags: BTreeMap<MemberId, Flags>,
-    pub(super) has_auth: Result<bool, String>,
+    pub(super) has_auth: Result<bool, QueryError>,
     /// The version of etcd for which the cluster is open.
-    pub(super) open_for: Result<Option<String>, String>,
+    pub(super) open_for: Result<Option<String>, QueryError>,
     /// What `upgrade finish` would enable. Empty if it would be refused.
-    pub(super) waiting: Result<Vec<String>, String>,
+    pub(super) waiting: Result<Vec<String>, QueryError>,
     /// The IDs of the drained members.
-    pub(super) drained: Result<Vec<u64>, String>,
+    pub(super) drained: Result<Vec<u64>, QueryError>,
     /// The largest first.
-    pub(super) prefixes: Result<Vec<PrefixSize>, String>,
+    pub(super) prefixes: Result<Vec<PrefixSize>, QueryError>,
     /// The bytes of all current keys and values, without their history.
     pub(super) live_bytes: Option<u64>,
     /// The cluster's timeline. It is only read to be compared with that of a backup.
-    pub(super) timeline: Result<Timeline, String>,
+    pub(super) timeline: Result<Timeline, QueryError>,
     /// What the members' backup schedules need an operator for.
-    pub(super) backup_problems: Vec<(MemberId, Result<Vec<BackupProblem>, String>)>,
+    pub(super) backup_problems: Vec<(MemberId, Result<Vec<BackupProblem>, QueryError>)>,
     /// The timelines that each member with a conflict knows, beginning with its own.
-    pub(super) timelines: BTreeMap<MemberId, Result<Vec<TimelineStatus>, String>>,
+    pub(super) timelines: BTreeMap<MemberId, Result<Vec<TimelineStatus>, QueryError>>,
     /// The requests a second of each client, the busiest first. An empty name stands for the rest.
-    pub(super) clients: Result<Vec<(String, f64)>, String>,
+    pub(super) clients: Result<Vec<(String, f64)>, QueryError>,
     pub(super) certificates: Vec<Certificates>,
 }
 
@@ -66,7 +67,7 @@ pub(super) struct Certificates {
     /// Whether this is the file of the authorities that this client trusts.
     pub(super) is_trusted: bool,
     /// The common name of each one, and its last valid time in milliseconds since 1970.
-    pub(super) expiries: Result<Vec<(String, i64)>, String>,
+    pub(super) expiries: Result<Vec<(String, i64)>, QueryError>,
 }
 
 impl Evidence {

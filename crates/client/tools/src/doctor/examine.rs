@@ -12,14 +12,16 @@ use serde_json::Value;
 use tls::Expiry;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::access::{Access, in_words, unix_ms};
+use super::access::{Access, unix_ms};
 use super::evidence::{Certificates, Evidence, Flags, Hashed, parse_flags};
 use super::member_states::{Implementation, Member, MemberId, MemberState, Survey, survey};
 use super::options::DoctorOptions;
 use super::report::Report;
 use super::{keyspace, rules, timelines};
+use crate::QueryError;
 use crate::member_queries::AuthProbe;
 use crate::page;
+use crate::query_error::in_words;
 use crate::shell::addressed;
 
 /// The default port of `https`.
@@ -70,7 +72,7 @@ async fn gather(access: &Access, options: &DoctorOptions) -> Result<Report, Erro
         let (hashes, prefixes) = if now.quorum.exists {
             join(hashing, keyspace::prefixes(&voter, access.timeout)).await
         } else {
-            (hashing.await, Err("there is no quorum".to_owned()))
+            (hashing.await, Err(QueryError::NoQuorum))
         };
         (after_hashes(access, now, &hashes).await, hashes, prefixes)
     };
@@ -164,9 +166,9 @@ fn etcdd(survey: &Survey) -> Option<&Client> {
 }
 
 /// The same read as in `etcdctl endpoint health`. Permissions are checked after the read index.
-async fn read(client: &Client, within: Duration) -> Result<(), String> {
+async fn read(client: &Client, within: Duration) -> Result<(), QueryError> {
     match client.with_timeout(Some(within)).get(Get::new("health").count_only()).await {
-        Err(error) if error.reason() != Reason::PermissionDenied => Err(in_words(&error)),
+        Err(error) if error.reason() != Reason::PermissionDenied => Err(error.into()),
         _ => Ok(()),
     }
 }
@@ -185,7 +187,7 @@ fn common_revision(before: &Survey, now: &Survey) -> i64 {
 async fn after_hashes(
     access: &Access,
     survey: Survey,
-    hashes: &[(MemberId, Result<Hashed, String>)],
+    hashes: &[(MemberId, Result<Hashed, QueryError>)],
 ) -> Survey {
     if hashes.iter().all(|(_, hashed)| hashed.is_ok()) {
         return survey;
@@ -199,7 +201,7 @@ async fn hashes(
     before: &Survey,
     now: &Survey,
     bytes_max: u64,
-) -> Vec<(MemberId, Result<Hashed, String>)> {
+) -> Vec<(MemberId, Result<Hashed, QueryError>)> {
     let revision = common_revision(before, now);
     let (mut ids, mut asking) = (Vec::new(), Vec::new());
     for member in &now.members {
@@ -212,48 +214,48 @@ async fn hashes(
         return Vec::new();
     }
     if now.up().any(|(_, status)| status.used_bytes > bytes_max) {
-        let why = format!("a database exceeds the threshold hash-size={}", format_size(bytes_max));
+        let why = QueryError::TooLargeToHash(format_size(bytes_max));
         return ids.into_iter().map(|id| (id, Err(why.clone()))).collect();
     }
     let hashes = join_all(asking).await;
     ids.into_iter().zip(hashes).collect()
 }
 
-async fn hash(client: &Client, asked: i64) -> Result<Hashed, String> {
+async fn hash(client: &Client, asked: i64) -> Result<Hashed, QueryError> {
     let (answer, is_newest) = match client.hash_kv(asked).await {
         // Some releases of etcd refuse the compacted revision, even if it is the newest.
         Err(error) if error.reason() == Reason::Compacted => (client.hash_kv(0).await, true),
         answer => (answer, false),
     };
-    let answer = answer.map_err(|error| in_words(&error))?;
+    let answer = answer?;
     let revision = if is_newest { answer.header.unwrap_or_default().revision } else { asked };
     // Before the first compaction, the compacted revision is -1 or 0.
     Ok(Hashed { compacted: answer.compact_revision.max(0), revision, hash: answer.hash })
 }
 
-async fn has_auth(survey: &Survey, within: Duration) -> Result<bool, String> {
-    let (member, client) = voter(survey).ok_or("no voter answers")?;
+async fn has_auth(survey: &Survey, within: Duration) -> Result<bool, QueryError> {
+    let (member, client) = voter(survey).ok_or(QueryError::NoVoter)?;
     let is_etcdd = member.program == Some(Implementation::Etcdd);
     let probe = if is_etcdd { AuthProbe::Status } else { AuthProbe::Login };
-    probe.ask(&client.with_timeout(Some(within))).await.map_err(|error| in_words(&error))
+    probe.ask(&client.with_timeout(Some(within))).await.map_err(QueryError::Client)
 }
 
-async fn open_for(survey: &Survey, within: Duration) -> Result<Option<String>, String> {
+async fn open_for(survey: &Survey, within: Duration) -> Result<Option<String>, QueryError> {
     let Some(client) = etcdd(survey) else {
         // A cluster of etcd alone has not begun to move.
-        return survey.up().next().map(|_| None).ok_or_else(|| "no member answers".to_owned());
+        return survey.up().next().map(|_| None).ok_or(QueryError::NoMember);
     };
     let answer = client.with_timeout(Some(within)).migrate_status().await;
-    Ok(answer.map_err(|error| in_words(&error))?.open_for)
+    Ok(answer?.open_for)
 }
 
 /// An upgrade can only be finished if all members are up and name their release.
-async fn waiting(survey: &Survey) -> Result<Vec<String>, String> {
+async fn waiting(survey: &Survey) -> Result<Vec<String>, QueryError> {
     let is_upgraded = survey.members.iter().all(|member| member.release.is_some());
     let Some((_, client)) = voter(survey).filter(|_| is_upgraded && survey.quorum.exists) else {
         return Ok(Vec::new());
     };
-    let status = client.upgrade_status().await.map_err(|error| in_words(&error))?;
+    let status = client.upgrade_status().await?;
     Ok(if status.obstacles.is_empty() { status.waiting } else { Vec::new() })
 }
 
@@ -261,24 +263,24 @@ async fn timeline(
     survey: &Survey,
     client: &Client,
     options: &DoctorOptions,
-) -> Result<Timeline, String> {
+) -> Result<Timeline, QueryError> {
     if options.backups.as_ref().is_none_or(|backups| backups.timeline.is_unknown()) {
         return Ok(Timeline::default());
     }
     if !survey.quorum.exists {
-        return Err("there is no quorum".to_owned());
+        return Err(QueryError::NoQuorum);
     }
-    let facts = client.backup_facts(Default::default()).await.map_err(|error| in_words(&error))?;
-    facts.timeline.parse::<Timeline>().map_err(|error| error.to_string())
+    let facts = client.backup_facts(Default::default()).await?;
+    facts.timeline.parse::<Timeline>().map_err(QueryError::other)
 }
 
 /// The call waits for silent members, so it is only made if a member sends its clients away.
-async fn drained(survey: &Survey, client: &Client) -> Result<Vec<u64>, String> {
+async fn drained(survey: &Survey, client: &Client) -> Result<Vec<u64>, QueryError> {
     if survey.has_journal || !survey.quorum.exists || !survey.members.iter().any(Member::diverts) {
         return Ok(Vec::new());
     }
     let status = client.autopilot_status(Default::default()).await;
-    Ok(status.map_err(|error| in_words(&error))?.registry.unwrap_or_default().drained)
+    Ok(status?.registry.unwrap_or_default().drained)
 }
 
 async fn flags(access: &Access, survey: &Survey) -> BTreeMap<MemberId, Flags> {
@@ -337,7 +339,7 @@ async fn certificates(access: &Access, survey: &Survey) -> Vec<Certificates> {
     let mut all = join_all(asking).await;
     let own = settings.client.as_ref().or(settings.own.as_ref());
     for file in own.map(|pair| &pair.certificate).into_iter().chain(&settings.trusted) {
-        let mut expiries = Expiry::of_file(file).map(in_ms).map_err(|error| error.to_string());
+        let mut expiries = Expiry::of_file(file).map(in_ms).map_err(QueryError::other);
         let is_trusted = settings.trusted.as_ref() == Some(file);
         // A file of authorities may keep old ones beside the current one.
         if is_trusted {
@@ -361,14 +363,14 @@ async fn presented(
     url: &str,
 ) -> Certificates {
     let handshake = async {
-        let uri = url.parse::<Uri>().map_err(|error| error.to_string())?;
+        let uri = url.parse::<Uri>().map_err(QueryError::other)?;
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let expiries =
             Expiry::of_server(settings, host, uri.port_u16().unwrap_or(HTTPS_PORT)).await;
-        expiries.map(in_ms).map_err(|error| error.to_string())
+        expiries.map(in_ms).map_err(QueryError::other)
     };
     let expiries = timeout(access.timeout, handshake).await;
-    let expiries = expiries.unwrap_or_else(|_| Err("no answer within the timeout".to_owned()));
+    let expiries = expiries.unwrap_or(Err(QueryError::Timeout));
     Certificates { place: url.to_owned(), member: Some(id), is_trusted: false, expiries }
 }
 

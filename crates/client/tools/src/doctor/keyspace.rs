@@ -8,9 +8,10 @@ use client::{Client, Get, Keys};
 use proto::inspectpb::TopRequest;
 use tokio::time::timeout;
 
-use super::access::{Access, in_words};
+use super::access::Access;
 use super::evidence::PrefixSize;
 use super::member_states::Survey;
+use crate::QueryError;
 use crate::inspect::{
     Accuracy, Content, Entry, Monitor, ReadError, TopError, TopOptions, UsageOptions, View, escape,
     usage,
@@ -31,8 +32,8 @@ const REPORT_MAX: Duration = Duration::from_hours(1);
 pub(super) async fn prefixes(
     client: &Client,
     within: Duration,
-) -> Result<(Vec<PrefixSize>, u64), String> {
-    let late = |_| Err("the keys cannot be measured within the timeout".to_owned());
+) -> Result<(Vec<PrefixSize>, u64), QueryError> {
+    let late = |_| Err(QueryError::KeysTimeout);
     timeout(within, measure(client)).await.unwrap_or_else(late)
 }
 
@@ -41,15 +42,15 @@ pub(super) async fn clients(
     access: &Access,
     survey: &Survey,
     interval: Duration,
-) -> Result<Vec<(String, f64)>, String> {
-    let late = |_| Err("no answer within the timeout".to_owned());
+) -> Result<Vec<(String, f64)>, QueryError> {
+    let late = |_| Err(QueryError::Timeout);
     let interval = interval.clamp(REPORT_MIN, REPORT_MAX);
     let within = access.timeout.saturating_add(interval);
     timeout(within, count(survey, interval)).await.unwrap_or_else(late)
 }
 
-async fn measure(client: &Client) -> Result<(Vec<PrefixSize>, u64), String> {
-    let failed = |error: ReadError| error.to_string();
+async fn measure(client: &Client) -> Result<(Vec<PrefixSize>, u64), QueryError> {
+    let failed = |error: ReadError| QueryError::other(error);
     let view = View::open(client.clone(), "the cluster".to_owned(), &Bytes::new(), 0).await;
     let options = UsageOptions { depth: 2, limit: ENTRIES_MAX, ..UsageOptions::default() };
     let root = usage(&view.map_err(failed)?, Bytes::new(), options).await.map_err(failed)?;
@@ -79,13 +80,13 @@ fn chosen(root: &Entry) -> Vec<&Entry> {
     chosen
 }
 
-async fn size(client: &Client, entry: &Entry) -> Result<PrefixSize, String> {
+async fn size(client: &Client, entry: &Entry) -> Result<PrefixSize, QueryError> {
     let keys = entry.size.keys;
     let bytes = match entry.size.known() {
         Some(bytes) => bytes,
         None => {
             let first = Get::new(Keys::prefix(entry.name.clone())).limit(SAMPLE_KEYS);
-            let sample = client.get(first).await.map_err(|error| in_words(&error))?.kvs;
+            let sample = client.get(first).await?.kvs;
             let sum: usize =
                 sample.iter().map(|record| record.key.len() + record.value.len()).sum();
             keys.saturating_mul((sum / sample.len().max(1)) as u64)
@@ -95,12 +96,12 @@ async fn size(client: &Client, entry: &Entry) -> Result<PrefixSize, String> {
     Ok(PrefixSize { prefix: escape(&entry.name), keys, bytes, is_estimated })
 }
 
-async fn count(survey: &Survey, interval: Duration) -> Result<Vec<(String, f64)>, String> {
+async fn count(survey: &Survey, interval: Duration) -> Result<Vec<(String, f64)>, QueryError> {
     let interval_ms = interval.as_millis().try_into().unwrap_or(u64::MAX);
     let separator = Bytes::from_static(b"/");
     let request = TopRequest { interval_ms, separator, depth: 1, by_host: false };
     let mut monitor = Monitor::new(TopOptions::new(request));
-    let failed = |error: TopError| error.to_string();
+    let failed = |error: TopError| QueryError::other(error);
     for member in &survey.members {
         if let Some(contact) = &member.contact {
             monitor.add(&member.label(), contact.client.clone()).await.map_err(failed)?;
@@ -108,7 +109,7 @@ async fn count(survey: &Survey, interval: Duration) -> Result<Vec<(String, f64)>
     }
     let period = monitor.next().await.map_err(failed)?;
     if period.members == 0 {
-        return Err("no member answers".to_owned());
+        return Err(QueryError::NoMember);
     }
     let seconds = period.elapsed_ms as f64 / 1e3;
     let rates =

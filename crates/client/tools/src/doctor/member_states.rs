@@ -337,7 +337,8 @@ impl Member {
                 return Self { state: MemberState::Down, problem: Some(why), ..listed };
             }
         };
-        let (counters_problem, metrics) = (metrics.as_ref().err().cloned(), metrics.ok());
+        let (counters_problem, metrics) =
+            (metrics.as_ref().err().map(ToString::to_string), metrics.ok());
         let program = metrics.as_ref().map(|metrics| {
             if metrics.is_of_etcdd() { Implementation::Etcdd } else { Implementation::Etcd }
         });

@@ -6,6 +6,8 @@ use go::{parse_period, parse_size};
 use proto::autopilotpb::BackupProblem;
 use recovery::Timeline;
 
+use crate::QueryError;
+
 /// How a cluster is examined.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -35,7 +37,7 @@ impl Default for DoctorOptions {
 #[derive(Clone, Debug)]
 pub struct Backups {
     pub(super) target: String,
-    pub(super) newest: Result<SystemTime, String>,
+    pub(super) newest: Result<SystemTime, QueryError>,
     pub(super) cluster_id: Option<String>,
     pub(super) timeline: Timeline,
     /// The revision of the newest backup.
@@ -43,12 +45,12 @@ pub struct Backups {
     /// The flags with which `etcdctl backup save` reaches the target, and encrypts like before.
     pub save_flags: Vec<String>,
     /// What blocks the target's retention, or why that is unknown.
-    pub problem: Result<Option<BackupProblem>, String>,
+    pub problem: Result<Option<BackupProblem>, QueryError>,
 }
 
 impl Backups {
     /// A target with the time of its newest backup, or with the reason why it has none.
-    pub fn new(target: String, newest: Result<SystemTime, String>) -> Self {
+    pub fn new(target: String, newest: Result<SystemTime, QueryError>) -> Self {
         let (timeline, revision, save_flags) = Default::default();
         Self { target, newest, cluster_id: None, timeline, revision, save_flags, problem: Ok(None) }
     }

@@ -180,8 +180,8 @@ impl Report {
         self.findings.iter().any(|finding| finding.severity != Severity::Info)
     }
 
-    pub(super) fn skip(&mut self, check: impl Into<String>, why: impl Into<String>) {
-        self.unchecked.push(Unchecked { check: check.into(), why: why.into() });
+    pub(super) fn skip(&mut self, check: impl Into<String>, why: impl ToString) {
+        self.unchecked.push(Unchecked { check: check.into(), why: why.to_string() });
     }
 }
 

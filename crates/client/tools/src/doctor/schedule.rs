@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::ProblemReason;
 
-use super::access::in_words;
 use super::member_states::{Member, MemberId, Survey};
 use super::metrics::Metrics;
+use crate::QueryError;
 
 /// The time that one backup may take if no attempt has failed. It covers a full one of gigabytes.
 const SAVING_S: f64 = 600.0;
@@ -48,7 +48,7 @@ impl BackupSchedule {
 /// Asks the members whose metrics show a problem. Metrics need no login, so they have no details.
 pub(super) async fn problems(
     survey: &Survey,
-) -> Vec<(MemberId, Result<Vec<BackupProblem>, String>)> {
+) -> Vec<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
     let asking = Vec::from_iter(survey.members.iter().map(problems_of));
     join_all(asking).await.into_iter().flatten().collect()
 }
@@ -58,9 +58,11 @@ pub(super) fn is_blocked(page: &Metrics, reason: ProblemReason) -> bool {
     page.labeled("etcdd_backup_blocked", "reason", reason.name()) > Some(0.0)
 }
 
-async fn problems_of(member: &Member) -> Option<(MemberId, Result<Vec<BackupProblem>, String>)> {
+async fn problems_of(
+    member: &Member,
+) -> Option<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
     let page = member.metrics.as_ref()?;
     ProblemReason::ALL.into_iter().find(|reason| is_blocked(page, *reason))?;
     let facts = member.contact.as_ref()?.client.backup_facts(Default::default()).await;
-    Some((member.id, facts.map(|facts| facts.problems).map_err(|error| in_words(&error))))
+    Some((member.id, facts.map(|facts| facts.problems).map_err(QueryError::Client)))
 }

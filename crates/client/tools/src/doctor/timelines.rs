@@ -6,12 +6,13 @@ use futures_util::future::join_all;
 use proto::autopilotpb::TimelineStatus;
 use recovery::Timeline;
 
-use super::access::{Access, in_words};
+use super::access::Access;
 use super::member_states::{Member, MemberId, Survey};
 use super::metrics::Metrics;
+use crate::QueryError;
 
 /// The timelines that each member with a conflict knows, beginning with its own.
-pub(super) type Timelines = BTreeMap<MemberId, Result<Vec<TimelineStatus>, String>>;
+pub(super) type Timelines = BTreeMap<MemberId, Result<Vec<TimelineStatus>, QueryError>>;
 
 /// The conflicts that the members have found themselves.
 pub(super) async fn reported(survey: &Survey) -> Timelines {
@@ -71,9 +72,11 @@ fn side(
     }))
 }
 
-async fn reported_by(member: &Member) -> Option<(MemberId, Result<Vec<TimelineStatus>, String>)> {
+async fn reported_by(
+    member: &Member,
+) -> Option<(MemberId, Result<Vec<TimelineStatus>, QueryError>)> {
     member.metrics.as_ref()?.value("etcdd_timeline_conflicts").filter(|count| *count > 0.0)?;
     let status = member.contact.as_ref()?.client.autopilot_status(Default::default()).await;
     let sides = status.map(|status| status.timeline.into_iter().chain(status.conflicts).collect());
-    Some((member.id, sides.map_err(|error| in_words(&error))))
+    Some((member.id, sides.map_err(QueryError::Client)))
 }

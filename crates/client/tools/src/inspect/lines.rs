@@ -62,6 +62,33 @@ struct Fields {
     _object: Option<IgnoredAny>,
 }
 
+/// Why a line of an import file is not a record.
+#[derive(Debug, thiserror::Error)]
+enum RecordSyntaxError {
+    #[error("not text in UTF-8; convert the file, for example with iconv")]
+    NotUtf8,
+    #[error("expected one JSON object on each line")]
+    NotAnObject,
+    #[error("lines must end with LF or CRLF, not with CR")]
+    CarriageReturn,
+    #[error("{}", in_words(.0))]
+    Json(serde_json::Error),
+    #[error("the key is empty")]
+    EmptyKey,
+    #[error("`lease` must be a hexadecimal ID other than 0")]
+    InvalidLease,
+    #[error("`ttl` must be an integer from 0 to {LEASE_TTL_MAX_S}")]
+    InvalidTtl,
+    #[error("`lease` needs a `ttl`")]
+    LeaseWithoutTtl,
+    #[error("`ttl` needs a `lease`")]
+    TtlWithoutLease,
+    #[error("`{name}_base64`: {why}")]
+    Base64 { name: &'static str, why: base64::DecodeError },
+    #[error("expected exactly one of `{name}` and `{name}_base64`")]
+    NotExactlyOne { name: &'static str },
+}
+
 impl Record {
     /// The JSON object, with a line feed after it.
     pub fn to_line(&self) -> String {
@@ -82,34 +109,34 @@ impl Record {
         self.key.len() + self.value.len()
     }
 
-    fn parse(line: &[u8]) -> Result<Self, String> {
+    fn parse(line: &[u8]) -> Result<Self, RecordSyntaxError> {
         if line.contains(&0) || str::from_utf8(line).is_err() {
-            return Err("not text in UTF-8; convert the file, for example with iconv".to_owned());
+            return Err(RecordSyntaxError::NotUtf8);
         }
         if !line.trim_ascii_start().starts_with(b"{") {
-            return Err("expected one JSON object on each line".to_owned());
+            return Err(RecordSyntaxError::NotAnObject);
         }
         if line.contains(&b'\r') {
-            return Err("lines must end with LF or CRLF, not with CR".to_owned());
+            return Err(RecordSyntaxError::CarriageReturn);
         }
-        let fields: Fields = serde_json::from_slice(line).map_err(|error| in_words(&error))?;
+        let fields: Fields = serde_json::from_slice(line).map_err(RecordSyntaxError::Json)?;
         let key = either("key", fields.key, fields.key_base64)?;
         if key.is_empty() {
-            return Err("the key is empty".to_owned());
+            return Err(RecordSyntaxError::EmptyKey);
         }
         let lease = match (fields.lease, fields.ttl.as_ref().map(integer)) {
             (None, None) => None,
             (Some(id), Some(Some(ttl_s @ 0..=LEASE_TTL_MAX_S))) => {
                 match u64::from_str_radix(&id, 16) {
                     Ok(id @ 1..) => Some(Lease { id: id.cast_signed(), ttl_s }),
-                    _ => return Err("`lease` must be a hexadecimal ID other than 0".to_owned()),
+                    _ => return Err(RecordSyntaxError::InvalidLease),
                 }
             }
             (Some(_), Some(_)) => {
-                return Err(format!("`ttl` must be an integer from 0 to {LEASE_TTL_MAX_S}"));
+                return Err(RecordSyntaxError::InvalidTtl);
             }
-            (Some(_), None) => return Err("`lease` needs a `ttl`".to_owned()),
-            (None, Some(_)) => return Err("`ttl` needs a `lease`".to_owned()),
+            (Some(_), None) => return Err(RecordSyntaxError::LeaseWithoutTtl),
+            (None, Some(_)) => return Err(RecordSyntaxError::TtlWithoutLease),
         };
         Ok(Self { key, value: either("value", fields.value, fields.value_base64)?, lease })
     }
@@ -140,7 +167,9 @@ impl<R: BufRead> Lines<R> {
             if !line.trim_ascii_end().is_empty() {
                 return Ok(Some(match Record::parse(line.trim_ascii_end()) {
                     Ok(record) if record.size() > max => Err(invalid(LineProblem::TooLarge(max))),
-                    outcome => outcome.map_err(|why| invalid(LineProblem::Malformed(why))),
+                    outcome => {
+                        outcome.map_err(|why| invalid(LineProblem::Malformed(why.to_string())))
+                    }
                 }));
             }
         }
@@ -154,15 +183,19 @@ fn integer(value: &Value) -> Option<i64> {
     (number.fract() == 0.0).then_some(number as i64)
 }
 
-fn either(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
+fn either(
+    name: &'static str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Bytes, RecordSyntaxError> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into()),
         // Tools such as `base64` insert line breaks.
         (None, Some(base64)) => STANDARD
             .decode(base64.replace(['\r', '\n'], ""))
             .map(Bytes::from)
-            .map_err(|why| format!("`{name}_base64`: {why}")),
-        _ => Err(format!("expected exactly one of `{name}` and `{name}_base64`")),
+            .map_err(|why| RecordSyntaxError::Base64 { name, why }),
+        _ => Err(RecordSyntaxError::NotExactlyOne { name }),
     }
 }
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::findings::{Facts, Finding, MemberFacts, Severity, V2Keys, findings};
 use super::inventory::{ClusterInventory, InventoryEntry, MigrateError, MigrateOptions, Program};
 use super::progress::Progress;
+use crate::QueryError;
 use crate::member_queries::AuthProbe;
 use crate::page;
 use crate::shell::addressed;
@@ -27,7 +28,7 @@ pub async fn check(
     let mut inventory = ClusterInventory::take(client, options).await?;
     inventory.find_etcdd().await?;
     let members = join_all(inventory.members.iter().map(|member| examine(member, options))).await;
-    let in_words = |error: Error| error.to_string();
+    let in_words = |error: Error| QueryError::other(error);
     let has_auth = auth_probe(&inventory).ask(client).await.map_err(in_words);
     // With authentication, etcd 3.4 is a problem anyway.
     let has_users_of_3_4 =
@@ -71,7 +72,11 @@ async fn examine(member: &InventoryEntry, options: &MigrateOptions) -> MemberFac
         Some(contact) => {
             let (tls, within) = (options.tls.as_ref(), options.page_timeout);
             page::get(&contact.endpoint, "/metrics", tls, within).await.and_then(|(code, text)| {
-                if code.is_success() { Ok(text) } else { Err(format!("/metrics answers {code}")) }
+                if code.is_success() {
+                    Ok(text)
+                } else {
+                    Err(QueryError::HttpStatus("/metrics", code))
+                }
             })
         }
         None => Ok(String::new()),
@@ -85,10 +90,10 @@ async fn examine(member: &InventoryEntry, options: &MigrateOptions) -> MemberFac
     }
 }
 
-fn v2_keys(page: Result<(StatusCode, String), String>) -> V2Keys {
+fn v2_keys(page: Result<(StatusCode, String), QueryError>) -> V2Keys {
     let (code, text) = match page {
         Ok(page) => page,
-        Err(why) => return V2Keys::Unknown(why),
+        Err(why) => return V2Keys::Unknown(why.to_string()),
     };
     let listing: Value = match serde_json::from_str(&text) {
         Ok(listing) => listing,

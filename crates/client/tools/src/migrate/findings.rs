@@ -10,6 +10,7 @@ use proto::{ApplyRule, V2_DEPTH_MAX};
 use urls::{Url, Urls};
 
 use super::inventory::{Program, called};
+use crate::QueryError;
 use crate::member_queries::{ONE_WAY_REMEDY, cannot_dial};
 
 #[cfg(test)]
@@ -83,10 +84,10 @@ pub(super) struct Facts {
     pub(super) members: Vec<MemberFacts>,
     /// A sentence for each member that differs, or could not be compared.
     pub(super) differences: Vec<String>,
-    pub(super) has_auth: Result<bool, String>,
+    pub(super) has_auth: Result<bool, QueryError>,
     /// Whether users exist, authentication is disabled, and a member runs etcd 3.4.
-    pub(super) has_users_of_3_4: Result<bool, String>,
-    pub(super) is_downgrading: Result<bool, String>,
+    pub(super) has_users_of_3_4: Result<bool, QueryError>,
+    pub(super) is_downgrading: Result<bool, QueryError>,
     pub(super) free_bytes: Option<u64>,
     pub(super) kept_free_bytes: u64,
 }
@@ -98,7 +99,7 @@ pub(super) struct MemberFacts {
     pub(super) status: Option<StatusResponse>,
     pub(super) v2: V2Keys,
     /// The text of `/metrics`; empty if the member does not answer.
-    pub(super) metrics: Result<String, String>,
+    pub(super) metrics: Result<String, QueryError>,
 }
 
 /// What a member tells about keys of the v2 API.

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::inventory::{
     ClusterInventory, InventoryEntry, MigrateError, Program, is_out_of_service,
 };
+use crate::QueryError;
 
 /// How often all members are asked. Compactions are minutes apart, so one repetition is usually
 /// enough.
@@ -26,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct Hashes {
     pub(super) revision: i64,
     /// In the order of the inventory's members. An error says why a member has no hash.
-    pub(super) of_members: Vec<Result<u32, String>>,
+    pub(super) of_members: Vec<Result<u32, QueryError>>,
 }
 
 /// The hash of a member, with its compacted and its newest revision.
@@ -54,10 +55,10 @@ pub(super) async fn hashes(inventory: &ClusterInventory) -> Result<Hashes, Migra
             let of_members = answers.into_iter().map(|answer| match answer {
                 Some(Ok(hashed)) => Ok(hashed.hash),
                 Some(Err(error)) if has_reason(&error, Reason::FutureRevision) => {
-                    Err(format!("it has not reached revision {revision}"))
+                    Err(QueryError::Behind(revision))
                 }
-                Some(Err(error)) => Err(error.to_string()),
-                None => Err("it cannot be asked at its own client URL".to_owned()),
+                Some(Err(error)) => Err(QueryError::other(error)),
+                None => Err(QueryError::NotReached),
             });
             return Ok(Hashes { revision, of_members: of_members.collect() });
         }

@@ -7,13 +7,14 @@ use super::inventory::{
     ClusterInventory, InventoryEntry, MigrateError, MigrateOptions, Program, called,
 };
 use super::state::{self, odd_ones};
+use crate::QueryError;
 use crate::shell::addressed;
 
 /// The next step in a closed cluster. Scripts may wait for these words.
 const NOTHING: &str = "nothing; to go back to etcd, run `etcdctl migrate reopen`";
 
 /// The programs and the hashes of all members.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Progress {
     /// Which programs can be members.
@@ -43,7 +44,7 @@ pub enum ClusterState {
 }
 
 /// The program and the hash of a member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct MemberProgress {
     /// The id of the member.
@@ -53,7 +54,7 @@ pub struct MemberProgress {
     /// The program that it runs.
     pub program: Program,
     /// The hash of its keys, or why there is none.
-    pub hash: Result<u32, String>,
+    pub hash: Result<u32, QueryError>,
     /// Whether it is a learner.
     pub is_learner: bool,
     /// Whether it says that it leads.
@@ -146,7 +147,7 @@ impl Progress {
         if inventory.contacts().all(|contact| contact.status.leader != 0) {
             match state::differences(inventory).await {
                 Ok(found) => differences.extend(found),
-                Err(why) => problems.push(why),
+                Err(why) => problems.push(why.to_string()),
             }
         }
         let state = match (&inventory.etcdd, &inventory.open) {
@@ -260,7 +261,7 @@ mod tests {
         progress.members[2].is_learner = true;
         assert!(progress.next_step().ends_with("etcdctl --endpoints=a member promote 3`"));
         assert!(progress.is_safe());
-        progress.members[2].hash = Err("it is behind".to_owned());
+        progress.members[2].hash = Err(crate::QueryError::other("it is behind"));
         assert!(progress.has_equal_hashes() && !progress.is_safe());
         assert!(progress.next_step().starts_with("repeat this command"));
         assert_eq!(progress.obstacles_to_finish(), ["member 3 (m3) has no hash (it is behind)"]);

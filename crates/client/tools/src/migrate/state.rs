@@ -32,12 +32,23 @@ struct Accounts {
 /// The key, the end of the range, and the kind of access.
 type Permission = (Vec<u8>, Vec<u8>, i32);
 
+/// Why the members' leases, users and roles cannot be compared.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ComparisonError {
+    #[error("{BAD_NAME}")]
+    NonUtf8Name,
+    #[error("{member} cannot be compared ({why})")]
+    Request { member: String, why: Error },
+}
+
 /// A sentence for each difference between the voters that serve.
 ///
 /// # Errors
 ///
 /// A sentence that says which member could not be asked.
-pub(super) async fn differences(inventory: &ClusterInventory) -> Result<Vec<String>, String> {
+pub(super) async fn differences(
+    inventory: &ClusterInventory,
+) -> Result<Vec<String>, ComparisonError> {
     let voters: Vec<(&InventoryEntry, &Client)> = inventory
         .members
         .iter()
@@ -94,14 +105,14 @@ pub(super) fn odd_ones<T: PartialEq>(
 async fn ask_all<'a, T, F: Future<Output = Result<T, Error>>>(
     voters: &[(&InventoryEntry, &'a Client)],
     ask: impl Fn(&'a Client) -> F,
-) -> Result<Vec<T>, String> {
+) -> Result<Vec<T>, ComparisonError> {
     let answers = join_all(voters.iter().map(|(_, client)| ask(client))).await;
     let named = voters.iter().zip(answers).map(|((InventoryEntry { listed, .. }, _), answer)| {
         answer.map_err(|why| {
             if why.to_string().contains("not UTF-8") {
-                return BAD_NAME.to_owned();
+                return ComparisonError::NonUtf8Name;
             }
-            format!("{} cannot be compared ({why})", called(listed.id, &listed.name))
+            ComparisonError::Request { member: called(listed.id, &listed.name), why }
         })
     });
     named.collect()

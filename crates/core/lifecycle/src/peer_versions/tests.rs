@@ -1,5 +1,6 @@
 use alloc::borrow::ToOwned;
 use alloc::string::String;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
@@ -76,11 +77,16 @@ fn a_member_that_cannot_join_names_the_program_of_its_peer() {
         (failed(), "cannot be probed (bad certificate)"),
     ] {
         let refusal = joining(&others([finding, absent()])).expect_err("it cannot join");
-        assert!(refusal.contains(&format!("member 1 at http://127.0.0.1:1 {words}")), "{refusal}");
+        assert!(
+            refusal.to_string().contains(&format!("member 1 at http://127.0.0.1:1 {words}")),
+            "{refusal}"
+        );
     }
     let mut with_quic = others([etcd(6, 14), absent()]);
     with_quic[1].member.peer_urls = vec!["quic://127.0.0.1:2".to_owned()];
-    assert!(joining(&with_quic).is_err_and(|refusal| refusal.contains("without quic://")));
+    assert!(
+        joining(&with_quic).is_err_and(|refusal| refusal.to_string().contains("without quic://"))
+    );
 }
 
 #[test]
@@ -90,7 +96,10 @@ fn a_cluster_is_founded_for_the_lowest_version_of_etcd_among_its_founders() {
     let undecided = |minor, version| Finding::Runs(PeerProgram::Etcd([3, minor, 9]), version);
     assert_eq!(founding(&others([undecided(7, None), undecided(6, Some([3, 0, 0]))])), at(6));
     assert_eq!(founding(&others([absent(), etcdd(Some([3, 5, 0]), 0)])), at(5));
-    assert!(founding(&others([out_of_reach()])).is_err_and(|why| why.contains("transport-etcd")));
+    assert!(
+        founding(&others([out_of_reach()]))
+            .is_err_and(|why| why.to_string().contains("transport-etcd"))
+    );
 }
 
 #[test]
@@ -110,9 +119,14 @@ fn the_conversion_is_open_only_beside_suitable_members() {
     ] {
         assert!(matches!(decide(stopped), Ok(Some(Others::Stopped))));
     }
-    assert!(decide([absent(), etcd(3, 27)]).is_err_and(|why| why.contains("etcd 3.3.27")));
+    assert!(
+        decide([absent(), etcd(3, 27)]).is_err_and(|why| why.to_string().contains("etcd 3.3.27"))
+    );
     let refusal = decide([out_of_reach(), Finding::NotProbed]).expect_err("etcd runs");
-    assert!(refusal.contains("needs a build with the feature transport-etcd"), "{refusal}");
+    assert!(
+        refusal.to_string().contains("needs a build with the feature transport-etcd"),
+        "{refusal}"
+    );
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -154,7 +155,7 @@ impl Work<'_> {
     fn translate(&self, entry: &Entry, error: &prost::DecodeError) -> Result<V2Effect, Halt> {
         let incompatible = |why: String| Halt::Incompatible { index: entry.index, why };
         if let Some(request) = V2Request::read(&entry.data) {
-            return request.effect().map_err(incompatible);
+            return request.effect().map_err(|why| incompatible(why.to_string()));
         }
         match Undecoded::read(&entry.data) {
             Some(Undecoded::Like(command)) => Ok(V2Effect::Command(command)),

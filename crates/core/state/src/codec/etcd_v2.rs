@@ -71,6 +71,15 @@ pub struct V2Request {
     pub refresh: Option<bool>,
 }
 
+/// Why etcdd cannot apply one of etcd's v2 requests. Each variant has its method and path.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UnsupportedV2Write {
+    #[error("it is a write of the v2 API whose key is too long or too deep ({0})")]
+    LongKey(String),
+    #[error("it is a write of the v2 API outside its keys, users and roles ({0})")]
+    UnknownPath(String),
+}
+
 /// What a [`V2Request`] does.
 pub(crate) enum V2Effect {
     /// It has the effect of this command.
@@ -159,20 +168,17 @@ impl V2Request {
     }
 
     /// The error says what the request does that this program cannot do.
-    pub(crate) fn effect(&self) -> Result<V2Effect, String> {
-        let refusal = |what: &str| {
-            let (method, path) = (shown(self.method.as_bytes()), shown(&self.path));
-            format!("it is a write of the v2 API {what} ({method} {path})")
-        };
+    pub(crate) fn effect(&self) -> Result<V2Effect, UnsupportedV2Write> {
+        let described = || format!("{} {}", shown(self.method.as_bytes()), shown(&self.path));
         match self.for_store() {
             Some(request) if request.creates_too_long_path() => {
-                Err(refusal("whose key is too long or too deep"))
+                Err(UnsupportedV2Write::LongKey(described()))
             }
             Some(request) => Ok(V2Effect::Write(self.id, Box::new(request))),
             None if self.method == "QGET" => Ok(V2Effect::Read),
             None => match self.put().filter(|_| self.method == "PUT") {
                 Some(command) => Ok(V2Effect::Command(Box::new(command))),
-                None => Err(refusal("outside its keys, users and roles")),
+                None => Err(UnsupportedV2Write::UnknownPath(described())),
             },
         }
     }

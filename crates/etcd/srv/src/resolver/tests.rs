@@ -38,7 +38,7 @@ fn add_records(reply: &mut Packet<'_>, count: u16) {
 
 fn count(servers: &[SocketAddr]) -> Result<usize, String> {
     let resolver = Resolver { servers: servers.to_vec(), settings: resolv_conf::Config::new() };
-    resolver.lookup("a.test.").map(|records| records.len())
+    resolver.lookup("a.test.").map(|records| records.len()).map_err(|error| error.to_string())
 }
 
 #[test]

@@ -10,6 +10,7 @@ use x509_cert::name::RdnSequence;
 use x509_cert::time::Time;
 
 use super::constraints::Constraints;
+use super::error::CertificateSyntaxError::{self, Invalid, Malformed};
 use super::names::{Alternatives, Name, URI};
 use super::policies::Policies;
 use super::reader::{BOOLEAN, INTEGER, OCTET_STRING, Reader, SEQUENCE, constructed, context};
@@ -78,40 +79,39 @@ pub(super) struct Extensions {
 
 impl Certificate {
     /// Parses a certificate in DER. Errors are in Go's words if Go has the same error.
-    pub(crate) fn read(der: &[u8]) -> Result<Self, String> {
+    pub(crate) fn read(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
         let mut input = Reader::new(der);
-        let mut whole = input.inside(SEQUENCE).ok_or("x509: malformed certificate")?;
+        let mut whole = input.inside(SEQUENCE).ok_or(Malformed("certificate"))?;
         if !input.is_empty() {
-            return Err("x509: trailing data".to_owned());
+            return Err(CertificateSyntaxError::TrailingData);
         }
-        let signed = whole.element(SEQUENCE).ok_or("x509: malformed tbs certificate")?;
+        let signed = whole.element(SEQUENCE).ok_or(Malformed("tbs certificate"))?;
         let mut fields = Reader::new(signed.content);
         let version = version(&mut fields)?;
-        let serial = fields.integer().ok_or("x509: malformed serial number")?;
+        let serial = fields.integer().ok_or(Malformed("serial number"))?;
         if serial[0] >= 0x80 {
-            return Err("x509: negative serial number".to_owned());
+            return Err(CertificateSyntaxError::NegativeSerialNumber);
         }
         let algorithm = fields.content(SEQUENCE);
-        let algorithm = algorithm.ok_or("x509: malformed signature algorithm identifier")?;
-        let again = whole.content(SEQUENCE).ok_or("x509: malformed algorithm identifier")?;
+        let algorithm = algorithm.ok_or(Malformed("signature algorithm identifier"))?;
+        let again = whole.content(SEQUENCE).ok_or(Malformed("algorithm identifier"))?;
         if algorithm != again {
-            let why = "x509: inner and outer signature algorithm identifiers don't match";
-            return Err(why.to_owned());
+            return Err(CertificateSyntaxError::AlgorithmMismatch);
         }
         Reader::new(algorithm).algorithm()?;
-        let issuer = fields.element(SEQUENCE).ok_or("x509: malformed issuer")?;
+        let issuer = fields.element(SEQUENCE).ok_or(Malformed("issuer"))?;
         let issuer = Name::read(issuer.whole)?;
-        let mut validity = fields.inside(SEQUENCE).ok_or("x509: malformed validity")?;
+        let mut validity = fields.inside(SEQUENCE).ok_or(Malformed("validity"))?;
         let (not_before, not_after) = (time(&mut validity)?, time(&mut validity)?);
-        let subject = fields.element(SEQUENCE).ok_or("x509: malformed subject")?;
+        let subject = fields.element(SEQUENCE).ok_or(Malformed("subject"))?;
         let subject = Name::read(subject.whole)?;
-        let key = PublicKey::read(fields.element(SEQUENCE).ok_or("x509: malformed spki")?)?;
+        let key = PublicKey::read(fields.element(SEQUENCE).ok_or(Malformed("spki"))?)?;
         if version > 1 {
-            fields.skip_optional(context(1)).ok_or("x509: malformed issuerUniqueID")?;
-            fields.skip_optional(context(2)).ok_or("x509: malformed subjectUniqueID")?;
+            fields.skip_optional(context(1)).ok_or(Malformed("issuerUniqueID"))?;
+            fields.skip_optional(context(2)).ok_or(Malformed("subjectUniqueID"))?;
         }
         let extensions = if version == 3 { extensions(fields)? } else { Extensions::default() };
-        let signature = whole.aligned_bits().ok_or("x509: malformed signature")?;
+        let signature = whole.aligned_bits().ok_or(Malformed("signature"))?;
         Ok(Self {
             der: der.to_vec(),
             signed: signed.whole.to_vec(),
@@ -179,7 +179,7 @@ pub(crate) fn significant(number: &[u8]) -> &[u8] {
     &number[zeros..]
 }
 
-fn version(fields: &mut Reader<'_>) -> Result<u64, String> {
+fn version(fields: &mut Reader<'_>) -> Result<u64, CertificateSyntaxError> {
     const VERSION: u8 = constructed(0);
     if !fields.has(VERSION) {
         return Ok(1);
@@ -187,40 +187,39 @@ fn version(fields: &mut Reader<'_>) -> Result<u64, String> {
     let version = fields
         .inside(VERSION)
         .and_then(|mut field| field.small_integer().filter(|_| field.is_empty()));
-    match version.ok_or("x509: malformed version")? {
+    match version.ok_or(Malformed("version"))? {
         version @ 0..=2 => Ok(version + 1),
-        _ => Err("x509: invalid version".to_owned()),
+        _ => Err(Invalid("version")),
     }
 }
 
-fn time(fields: &mut Reader<'_>) -> Result<UnixTime, String> {
+fn time(fields: &mut Reader<'_>) -> Result<UnixTime, CertificateSyntaxError> {
     let time = fields.any().and_then(|time| Time::from_der(time.whole).ok());
-    let time = time.ok_or("x509: malformed or unsupported time")?;
+    let time = time.ok_or(Malformed("or unsupported time"))?;
     Ok(UnixTime::since_unix_epoch(time.to_unix_duration()))
 }
 
 /// Reads the extensions from the last fields.
-fn extensions(mut fields: Reader<'_>) -> Result<Extensions, String> {
+fn extensions(mut fields: Reader<'_>) -> Result<Extensions, CertificateSyntaxError> {
     let mut read = Extensions::default();
     if !fields.has(constructed(3)) {
         return Ok(read);
     }
     let list = fields.inside(constructed(3)).and_then(|mut list| list.inside(SEQUENCE));
-    let mut list = list.ok_or("x509: malformed extensions")?;
+    let mut list = list.ok_or(Malformed("extensions"))?;
     let mut seen = BTreeSet::new();
     while !list.is_empty() {
-        let mut extension = list.inside(SEQUENCE).ok_or("x509: malformed extension")?;
+        let mut extension = list.inside(SEQUENCE).ok_or(Malformed("extension"))?;
         let id = extension.identifier();
-        let id = id.ok_or("x509: malformed extension OID field")?;
+        let id = id.ok_or(Malformed("extension OID field"))?;
         let is_critical = extension.has(BOOLEAN)
-            && extension.boolean().ok_or("x509: malformed extension critical field")?;
+            && extension.boolean().ok_or(Malformed("extension critical field"))?;
         let value = extension.content(OCTET_STRING);
-        let value = value.ok_or("x509: malformed extension value field")?;
+        let value = value.ok_or(Malformed("extension value field"))?;
         if !seen.insert(id) {
             let id = ObjectIdentifier::from_bytes(id);
             let id = id.map_or_else(|_| "?".to_owned(), |id| id.to_string());
-            let why = format!("x509: certificate contains duplicate extension with OID {id:?}");
-            return Err(why);
+            return Err(CertificateSyntaxError::DuplicateExtension(id));
         }
         let is_known = read.take(id, is_critical, value)?;
         read.has_unknown_critical |= is_critical && !is_known;
@@ -230,24 +229,26 @@ fn extensions(mut fields: Reader<'_>) -> Result<Extensions, String> {
 
 impl Extensions {
     /// Reads one extension. Returns whether all of it is supported.
-    fn take(&mut self, id: &[u8], is_critical: bool, value: &[u8]) -> Result<bool, String> {
-        let bad = |what| format!("x509: invalid {what}");
+    fn take(
+        &mut self,
+        id: &[u8],
+        is_critical: bool,
+        value: &[u8],
+    ) -> Result<bool, CertificateSyntaxError> {
         let never_critical = |what| match is_critical {
-            true => Err(format!("x509: {what} incorrectly marked critical")),
+            true => Err(CertificateSyntaxError::MarkedCritical(what)),
             false => Ok(()),
         };
-        let sequence = |what| {
-            Reader::new(value).inside(SEQUENCE).ok_or_else(|| format!("x509: invalid {what}"))
-        };
+        let sequence = |what| Reader::new(value).inside(SEQUENCE).ok_or(Invalid(what));
         if id == AUTHORITY_INFORMATION {
             never_critical("authority info access")?;
-            check_each(value, check_access).ok_or_else(|| bad("authority info access"))?;
+            check_each(value, check_access).ok_or(Invalid("authority info access"))?;
             return Ok(true);
         }
         let Some([number]) = id.strip_prefix(&EXTENSIONS) else { return Ok(false) };
         match *number {
             KEY_USAGE => {
-                let bits = Reader::new(value).bits().ok_or_else(|| bad("key usage"))?.0;
+                let bits = Reader::new(value).bits().ok_or(Invalid("key usage"))?.0;
                 // As in Go's `CheckSignatureFrom`, a key usage without any bit is ignored.
                 let is_said = bits.iter().any(|byte| *byte != 0);
                 let signs = bits.first().is_some_and(|byte| byte & SIGNS_CERTIFICATES != 0);
@@ -271,7 +272,7 @@ impl Extensions {
                 let mut purposes = sequence("extended key usages")?;
                 while !purposes.is_empty() {
                     let purpose = purposes.identifier();
-                    let purpose = purpose.ok_or_else(|| bad("extended key usages"))?;
+                    let purpose = purpose.ok_or(Invalid("extended key usages"))?;
                     self.purposes.push(purpose.to_vec());
                 }
             }
@@ -282,23 +283,26 @@ impl Extensions {
             SUBJECT_KEY_IDENTIFIER => {
                 never_critical("subject key identifier")?;
                 let id = Reader::new(value).content(OCTET_STRING);
-                id.ok_or_else(|| bad("subject key identifier"))?;
+                id.ok_or(Invalid("subject key identifier"))?;
             }
             AUTHORITY_KEY_IDENTIFIER => {
                 never_critical("authority key identifier")?;
                 let id = sequence("authority key identifier")?.skip_optional(context(0));
-                id.ok_or_else(|| bad("authority key identifier"))?;
+                id.ok_or(Invalid("authority key identifier"))?;
             }
             REVOCATION_LISTS => {
-                check_each(value, check_point).ok_or_else(|| bad("CRL distribution points"))?;
+                check_each(value, check_point).ok_or(Invalid("CRL distribution points"))?;
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    fn read_basic_constraints(&mut self, mut fields: Reader<'_>) -> Result<(), String> {
-        const BAD: &str = "x509: invalid basic constraints";
+    fn read_basic_constraints(
+        &mut self,
+        mut fields: Reader<'_>,
+    ) -> Result<(), CertificateSyntaxError> {
+        const BAD: CertificateSyntaxError = Invalid("basic constraints");
         self.is_authority = Some(fields.has(BOOLEAN) && fields.boolean().ok_or(BAD)?);
         if fields.has(INTEGER) {
             self.authorities_below_max = Some(fields.small_integer().ok_or(BAD)?);

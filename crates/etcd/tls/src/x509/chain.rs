@@ -6,6 +6,7 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::UnixTime;
 use x509_cert::der::DateTime;
 
+use super::error::{ChainViolation, SignatureError};
 use super::{Certificate, constraints, policies, signature};
 
 /// The most signatures that are verified for one certificate, as in Go (`maxChainSignatureChecks`).
@@ -52,7 +53,7 @@ pub(crate) enum Problem {
 }
 
 impl InvalidCertificate {
-    fn other(why: impl Into<String>) -> Self {
+    pub(super) fn other(why: impl Into<String>) -> Self {
         Self { problem: Problem::Other, why: why.into() }
     }
 }
@@ -105,7 +106,7 @@ impl Authorities {
             Usage::Client => OF_CLIENTS,
             Usage::AnyServer => OF_SERVERS,
             Usage::Server(host) => {
-                certificate.check_host(host).map_err(InvalidCertificate::other)?;
+                certificate.check_host(host)?;
                 OF_SERVERS
             }
         };
@@ -122,7 +123,7 @@ impl Authorities {
         for chain in &chains {
             match check_chain(chain, purpose) {
                 Ok(()) => return Ok(()),
-                Err(why) => reason = reason.or(Some(why)),
+                Err(why) => reason = reason.or_else(|| Some(why.to_string())),
             }
         }
         Err(InvalidCertificate::other(
@@ -132,23 +133,18 @@ impl Authorities {
 }
 
 /// Checks the rules for a chain as a whole.
-fn check_chain(chain: &[&Certificate], purpose: &[u8]) -> Result<(), String> {
+fn check_chain(chain: &[&Certificate], purpose: &[u8]) -> Result<(), ChainViolation> {
     if !policies::are_valid(chain) {
-        return Err("x509: no valid chains built: the certificate policies do not fit".to_owned());
+        return Err(ChainViolation::Policies);
     }
     let serves = |certificate: &&Certificate| {
         let purposes = &certificate.extensions.purposes;
         purposes.is_empty() || purposes.iter().any(|known| known == ANY_PURPOSE || known == purpose)
     };
     if !chain.iter().all(serves) {
-        return Err("x509: certificate specifies an incompatible key usage".to_owned());
+        return Err(ChainViolation::KeyUsage);
     }
-    constraints::check(chain).map_err(|why| {
-        format!(
-            "x509: a root or intermediate certificate is not authorized to sign for this name: \
-             {why}"
-        )
-    })
+    Ok(constraints::check(chain)?)
 }
 
 /// The search for chains.
@@ -191,7 +187,7 @@ impl<'a> Search<'a> {
                 continue;
             }
             if let Err(why) = last.check_signature(candidate, self.algorithms) {
-                hint = hint.or(Some((why, candidate)));
+                hint = hint.or(Some((why.to_string(), candidate)));
                 continue;
             }
             let mut next = chain.to_vec();
@@ -236,14 +232,12 @@ impl Certificate {
         &self,
         authority: &Self,
         algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<(), String> {
+    ) -> Result<(), SignatureError> {
         let extensions = &authority.extensions;
         // Certificates before version 3 have no extensions, so they cannot declare an authority.
         let is_authority = extensions.is_authority.unwrap_or(authority.version < 3);
         if !is_authority || extensions.signs_certificates == Some(false) {
-            let why = "x509: invalid signature: parent certificate cannot sign this kind of \
-                       certificate";
-            return Err(why.to_owned());
+            return Err(SignatureError::IssuerIsNoCa);
         }
         signature::check(self, &authority.key, algorithms)
     }

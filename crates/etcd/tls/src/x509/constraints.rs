@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 
 use super::Certificate;
+use super::error::CertificateSyntaxError::{self, Invalid};
+use super::error::NameViolation;
 use super::names::{ADDRESS, Alternatives, HOST, MAILBOX, Position, URI, is_domain, uri_host};
 use super::reader::{Reader, SEQUENCE, constructed};
 
@@ -32,8 +34,8 @@ struct Network {
 
 impl Constraints {
     /// Reads the extension's value. Also returns whether all kinds of names in it are supported.
-    pub(super) fn read(value: &[u8]) -> Result<(Self, bool), String> {
-        const BAD: &str = "x509: invalid NameConstraints extension";
+    pub(super) fn read(value: &[u8]) -> Result<(Self, bool), CertificateSyntaxError> {
+        const BAD: CertificateSyntaxError = Invalid("NameConstraints extension");
         let mut outer = Reader::new(value);
         let mut fields = outer.inside(SEQUENCE).filter(|_| outer.is_empty()).ok_or(BAD)?;
         let mut read = Self::default();
@@ -49,22 +51,22 @@ impl Constraints {
             }
         }
         if !fields.is_empty() {
-            return Err(BAD.to_owned());
+            return Err(BAD);
         }
         if is_empty {
-            return Err("x509: empty name constraints extension".to_owned());
+            return Err(CertificateSyntaxError::EmptyConstraints);
         }
         sort_and_prune(&mut read.permitted.networks);
         Ok((read, is_known))
     }
 
     /// Checks the names of a certificate below an authority with these constraints.
-    fn check(&self, names: &Alternatives) -> Result<(), String> {
+    fn check(&self, names: &Alternatives) -> Result<(), NameViolation> {
         let Self { permitted, excluded } = self;
         for address in &names.addresses {
             let (name, bytes) = (address.to_string(), octets(*address));
             if !permitted.networks.is_empty() && !is_permitted(&permitted.networks, &bytes) {
-                return Err(format!("IP address {name:?} is not permitted by any constraint"));
+                return Err(NameViolation::NotPermitted { kind: "IP address", name });
             }
             check_name("IP address", &name, [&[], &excluded.networks], |network, _| {
                 network.contains(&bytes)
@@ -72,7 +74,7 @@ impl Constraints {
         }
         for host in &names.hosts {
             if !is_domain(host, Position::InName) {
-                return Err(format!("x509: cannot parse dnsName {host:?}"));
+                return Err(NameViolation::InvalidDnsName(host.clone()));
             }
             let domains = [&*permitted.hosts, &excluded.hosts];
             check_name("DNS name", host, domains, |domain, is_in| is_in(host, domain))?;
@@ -85,7 +87,7 @@ impl Constraints {
         for mailbox in &names.mailboxes {
             let split = split_mailbox(mailbox);
             let (local, host) =
-                split.ok_or_else(|| format!("cannot parse rfc822Name {mailbox:?}"))?;
+                split.ok_or_else(|| NameViolation::InvalidMailbox(mailbox.clone()))?;
             let mailboxes = [&*permitted.mailboxes, &excluded.mailboxes];
             check_name(
                 "email address",
@@ -107,28 +109,28 @@ type IsIn = fn(&str, &str) -> bool;
 /// Checks a name against the constraints of its kind. If there are permitted names, it must be
 /// among them. It must not be among the excluded names.
 fn check_name<T>(
-    kind: &str,
+    kind: &'static str,
     name: &str,
     [permitted, excluded]: [&[T]; 2],
     has: impl Fn(&T, IsIn) -> bool,
-) -> Result<(), String> {
+) -> Result<(), NameViolation> {
     if !permitted.is_empty() && !permitted.iter().any(|constraint| has(constraint, is_in_domain)) {
-        return Err(format!("{kind} {name:?} is not permitted by any constraint"));
+        return Err(NameViolation::NotPermitted { kind, name: name.to_owned() });
     }
     if excluded.iter().any(|constraint| has(constraint, may_be_in_domain)) {
-        return Err(format!("{kind} {name:?} is excluded by a constraint"));
+        return Err(NameViolation::Excluded { kind, name: name.to_owned() });
     }
     Ok(())
 }
 
 impl Subtrees {
     /// Reads a list of names. Returns whether all kinds of names in it are supported.
-    fn read(&mut self, mut list: Reader<'_>) -> Result<bool, String> {
+    fn read(&mut self, mut list: Reader<'_>) -> Result<bool, CertificateSyntaxError> {
         let mut is_known = true;
         while !list.is_empty() {
             // A subtree can also have a minimum and a maximum. RFC 5280 allows only their defaults.
             let base = list.inside(SEQUENCE).and_then(|mut subtree| subtree.any());
-            let base = base.ok_or("x509: invalid NameConstraints extension")?;
+            let base = base.ok_or(Invalid("NameConstraints extension"))?;
             let domain = |kind| {
                 let text = std::str::from_utf8(base.content).ok().filter(|text| text.is_ascii());
                 let is_valid = |text: &&str| match base.tag == MAILBOX && text.contains('@') {
@@ -137,7 +139,7 @@ impl Subtrees {
                 };
                 text.filter(is_valid)
                     .map(str::to_owned)
-                    .ok_or_else(|| format!("x509: failed to parse {kind} constraint"))
+                    .ok_or(CertificateSyntaxError::Constraint(kind))
             };
             match base.tag {
                 MAILBOX => self.mailboxes.push(domain("rfc822Name")?),
@@ -145,8 +147,7 @@ impl Subtrees {
                 URI => {
                     let host = domain("URI")?;
                     if host.parse::<IpAddr>().is_ok() {
-                        let why = format!("x509: failed to parse URI constraint {host:?}");
-                        return Err(format!("{why}: cannot be IP address"));
+                        return Err(CertificateSyntaxError::UriConstraintIsAddress(host));
                     }
                     self.uri_hosts.push(host);
                 }
@@ -159,16 +160,15 @@ impl Subtrees {
 }
 
 impl Network {
-    fn read(bytes: &[u8]) -> Result<Self, String> {
+    fn read(bytes: &[u8]) -> Result<Self, CertificateSyntaxError> {
         if bytes.len() != 8 && bytes.len() != 32 {
-            let length = bytes.len();
-            return Err(format!("x509: IP constraint contained value of length {length}"));
+            return Err(CertificateSyntaxError::IpConstraintLength(bytes.len()));
         }
         let (address, mask) = bytes.split_at(bytes.len() / 2);
         // A mask has ones and then only zeros.
         let ones: u32 = mask.iter().map(|byte| byte.leading_ones()).sum();
         if ones != mask.iter().map(|byte| byte.count_ones()).sum() || !is_descending(mask) {
-            return Err("x509: IP constraint contained invalid mask".to_owned());
+            return Err(CertificateSyntaxError::IpConstraintMask);
         }
         Ok(Self { address: address.to_vec(), mask: mask.to_vec() })
     }
@@ -217,7 +217,7 @@ fn is_descending(mask: &[u8]) -> bool {
 
 /// Checks the names of each certificate in a chain against the constraints of all authorities above
 /// it.
-pub(super) fn check(chain: &[&Certificate]) -> Result<(), String> {
+pub(super) fn check(chain: &[&Certificate]) -> Result<(), NameViolation> {
     for (position, certificate) in chain.iter().enumerate() {
         let Some(names) = &certificate.extensions.alternatives else { continue };
         for authority in &chain[position + 1..] {
@@ -254,20 +254,20 @@ fn after_first_label(name: &str) -> Option<&str> {
 }
 
 /// The host of a URI, which must be a name.
-fn host_of(uri: &str) -> Result<String, String> {
+fn host_of(uri: &str) -> Result<String, NameViolation> {
     let host = uri_host(uri).unwrap_or_default();
     let host = match host.rsplit_once(':') {
         Some((host, _)) if !host.ends_with(']') && !host.starts_with('[') => host,
         _ => &host,
     };
     if host.is_empty() {
-        return Err(format!("URI with empty host ({uri:?}) cannot be matched against constraints"));
+        return Err(NameViolation::UriWithoutHost(uri.to_owned()));
     }
     if host.starts_with('[') || host.parse::<IpAddr>().is_ok() {
-        return Err(format!("URI with IP ({uri:?}) cannot be matched against constraints"));
+        return Err(NameViolation::UriWithAddress(uri.to_owned()));
     }
     if host.contains([':', ']']) || !is_domain(host, Position::InName) {
-        return Err(format!("cannot parse URI host {host:?}"));
+        return Err(NameViolation::InvalidUriHost(host.to_owned()));
     }
     Ok(host.to_owned())
 }

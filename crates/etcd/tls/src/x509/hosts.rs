@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use super::Certificate;
+use super::chain::InvalidCertificate;
 
 /// An error lists the certificate's names only if there are fewer than this.
 const NAMES_SHOWN_MAX: usize = 100;
@@ -11,7 +12,7 @@ const NAMES_SHOWN_MAX: usize = 100;
 impl Certificate {
     /// Checks that the certificate is valid for a host, which is a name or an address, as Go's
     /// `VerifyHostname` does.
-    pub(crate) fn check_host(&self, host: &str) -> Result<(), String> {
+    pub(crate) fn check_host(&self, host: &str) -> Result<(), InvalidCertificate> {
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let is_named = match bare.parse::<IpAddr>() {
             Ok(address) => {
@@ -20,7 +21,7 @@ impl Certificate {
             }
             Err(_) => self.hosts().iter().any(|pattern| matches(pattern, host)),
         };
-        if is_named { Ok(()) } else { Err(self.mismatch(bare)) }
+        if is_named { Ok(()) } else { Err(InvalidCertificate::other(self.mismatch(bare))) }
     }
 
     fn mismatch(&self, host: &str) -> String {

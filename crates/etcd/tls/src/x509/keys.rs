@@ -6,6 +6,7 @@ use std::ptr;
 
 use aws_lc_sys as aws_lc;
 
+use super::error::CertificateSyntaxError::{self, Invalid};
 use super::reader::{NULL, Reader, SEQUENCE};
 
 /// The identifiers of the kinds of keys that Go parses in certificates.
@@ -24,15 +25,17 @@ const P521: &[u8] = &[0x2b, 0x81, 4, 0, 35];
 const UNCOMPRESSED: u8 = 4;
 
 /// Checks a key with this algorithm. Keys of unknown kinds pass.
-pub(super) fn check(id: &[u8], parameters: &[u8], key: &[u8]) -> Result<(), &'static str> {
+pub(super) fn check(
+    id: &[u8],
+    parameters: &[u8],
+    key: &[u8],
+) -> Result<(), CertificateSyntaxError> {
     match id {
-        RSA if parameters != NULL => Err("x509: RSA key missing NULL parameters"),
-        RSA => exponent(key).map(drop).ok_or("x509: invalid RSA public key"),
-        DSA => check_dsa(parameters, key).ok_or("x509: invalid DSA public key"),
+        RSA if parameters != NULL => Err(CertificateSyntaxError::RsaParameters),
+        RSA => exponent(key).map(drop).ok_or(Invalid("RSA public key")),
+        DSA => check_dsa(parameters, key).ok_or(Invalid("DSA public key")),
         ECDSA => check_point(parameters, key),
-        ED25519 if !parameters.is_empty() || key.len() != 32 => {
-            Err("x509: invalid Ed25519 public key")
-        }
+        ED25519 if !parameters.is_empty() || key.len() != 32 => Err(Invalid("Ed25519 public key")),
         _ => Ok(()),
     }
 }
@@ -60,14 +63,14 @@ fn positive<'a>(fields: &mut Reader<'a>) -> Option<&'a [u8]> {
 }
 
 #[expect(unsafe_code, reason = "`aws-lc-rs` does not have the curve P-224")]
-fn check_point(parameters: &[u8], key: &[u8]) -> Result<(), &'static str> {
+fn check_point(parameters: &[u8], key: &[u8]) -> Result<(), CertificateSyntaxError> {
     let group = match Reader::new(parameters).identifier() {
         Some(P224) => aws_lc::EC_group_p224,
         Some(P256) => aws_lc::EC_group_p256,
         Some(P384) => aws_lc::EC_group_p384,
         Some(P521) => aws_lc::EC_group_p521,
-        Some(_) => return Err("x509: unsupported elliptic curve"),
-        None => return Err("x509: invalid ECDSA parameters"),
+        Some(_) => return Err(CertificateSyntaxError::UnsupportedCurve),
+        None => return Err(Invalid("ECDSA parameters")),
     };
     // SAFETY: the group is static, and the slice is as long as it says. The point is used only if
     // it is not null, and is freed once. The library accepts null as the context, and for freeing.
@@ -82,6 +85,6 @@ fn check_point(parameters: &[u8], key: &[u8]) -> Result<(), &'static str> {
     if is_on_curve && key.starts_with(&[UNCOMPRESSED]) {
         Ok(())
     } else {
-        Err("x509: invalid ECDSA public key")
+        Err(Invalid("ECDSA public key"))
     }
 }

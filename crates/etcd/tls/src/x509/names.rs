@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use super::error::CertificateSyntaxError::{self, Invalid};
 use super::reader::{Reader, SEQUENCE, SET, context};
 
 /// The tags of alternative names, and of their constraints.
@@ -35,20 +36,18 @@ pub(super) struct Name {
 }
 
 impl Name {
-    pub(super) fn read(der: &[u8]) -> Result<Self, String> {
+    pub(super) fn read(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
         let mut name = Self { der: der.to_vec(), ..Self::default() };
-        let mut relatives = Reader::new(der).inside(SEQUENCE).ok_or("x509: invalid RDNSequence")?;
+        let mut relatives = Reader::new(der).inside(SEQUENCE).ok_or(Invalid("RDNSequence"))?;
         while !relatives.is_empty() {
-            let mut attributes = relatives.inside(SET).ok_or("x509: invalid RDNSequence")?;
+            let mut attributes = relatives.inside(SET).ok_or(Invalid("RDNSequence"))?;
             while !attributes.is_empty() {
-                let bad = |what| format!("x509: invalid RDNSequence: invalid attribute{what}");
+                let bad = CertificateSyntaxError::Attribute;
                 let mut attribute = attributes.inside(SEQUENCE).ok_or_else(|| bad(""))?;
                 let kind = attribute.identifier().ok_or_else(|| bad(" type"))?;
                 let value = attribute.any().ok_or_else(|| bad(" value"))?;
                 let value = text(value.tag, value.content);
-                let value = value.map_err(|why| {
-                    format!("x509: invalid RDNSequence: invalid attribute value: {why}")
-                })?;
+                let value = value.map_err(CertificateSyntaxError::AttributeValue)?;
                 if kind == COMMON_NAME {
                     name.common_name = value;
                 } else if kind == ORGANIZATION && name.organization.is_empty() {
@@ -111,16 +110,16 @@ pub(super) struct Alternatives {
 }
 
 impl Alternatives {
-    pub(super) fn read(der: &[u8]) -> Result<Self, String> {
+    pub(super) fn read(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
         let mut read = Self { der: der.to_vec(), ..Self::default() };
         let names = Reader::new(der).inside(SEQUENCE);
-        let mut names = names.ok_or("x509: invalid subject alternative names")?;
+        let mut names = names.ok_or(Invalid("subject alternative names"))?;
         while !names.is_empty() {
-            let name = names.any().ok_or("x509: invalid subject alternative name")?;
+            let name = names.any().ok_or(Invalid("subject alternative name"))?;
             let text = |kind| {
                 let text = std::str::from_utf8(name.content).ok().filter(|text| text.is_ascii());
                 let text = text.map(str::to_owned);
-                text.ok_or_else(|| format!("x509: SAN {kind} is malformed"))
+                text.ok_or(CertificateSyntaxError::San(kind))
             };
             match name.tag {
                 MAILBOX => read.mailboxes.push(text("rfc822Name")?),
@@ -128,13 +127,14 @@ impl Alternatives {
                 URI => {
                     let uri = text("uniformResourceIdentifier")?;
                     if !uri_host(&uri).is_some_and(|host| is_domain(&host, Position::InName)) {
-                        return Err(format!("x509: cannot parse URI {uri:?}: invalid domain"));
+                        return Err(CertificateSyntaxError::SanUri(uri));
                     }
                     read.uris.push(uri);
                 }
-                ADDRESS => read.addresses.push(address(name.content).ok_or_else(|| {
-                    format!("x509: cannot parse IP address of length {}", name.content.len())
-                })?),
+                ADDRESS => read.addresses.push(
+                    address(name.content)
+                        .ok_or(CertificateSyntaxError::SanAddressLength(name.content.len()))?,
+                ),
                 _ => {}
             }
         }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::Certificate;
+use super::error::CertificateSyntaxError::{self, Invalid};
 use super::reader::{OBJECT_IDENTIFIER, Reader, SEQUENCE, context, small};
 
 /// 2.5.29.32.0, which stands for every policy.
@@ -27,21 +28,21 @@ pub(super) struct Policies {
 }
 
 impl Policies {
-    pub(super) fn read_policies(&mut self, value: &[u8]) -> Result<(), String> {
-        const BAD: &str = "x509: invalid certificate policies";
+    pub(super) fn read_policies(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
+        const BAD: CertificateSyntaxError = Invalid("certificate policies");
         let mut policies = Reader::new(value).inside(SEQUENCE).ok_or(BAD)?;
         while !policies.is_empty() {
             let mut policy = policies.inside(SEQUENCE).ok_or(BAD)?;
             let id = policy.long_identifier().ok_or(BAD)?;
             if !self.ids.insert(id.to_vec()) {
-                return Err(BAD.to_owned());
+                return Err(BAD);
             }
         }
         Ok(())
     }
 
-    pub(super) fn read_mappings(&mut self, value: &[u8]) -> Result<(), String> {
-        const BAD: &str = "x509: invalid policy mappings extension";
+    pub(super) fn read_mappings(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
+        const BAD: CertificateSyntaxError = Invalid("policy mappings extension");
         let mut mappings = Reader::new(value).inside(SEQUENCE).ok_or(BAD)?;
         while !mappings.is_empty() {
             let mut mapping = mappings.inside(SEQUENCE).ok_or(BAD)?;
@@ -51,8 +52,8 @@ impl Policies {
         Ok(())
     }
 
-    pub(super) fn read_constraints(&mut self, value: &[u8]) -> Result<(), String> {
-        const BAD: &str = "x509: invalid policy constraints extension";
+    pub(super) fn read_constraints(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
+        const BAD: CertificateSyntaxError = Invalid("policy constraints extension");
         let mut fields = Reader::new(value).inside(SEQUENCE).ok_or(BAD)?;
         for (tag, after) in
             [(context(0), &mut self.required_after), (context(1), &mut self.unmapped_after)]
@@ -64,9 +65,9 @@ impl Policies {
         Ok(())
     }
 
-    pub(super) fn read_inhibition(&mut self, value: &[u8]) -> Result<(), String> {
+    pub(super) fn read_inhibition(&mut self, value: &[u8]) -> Result<(), CertificateSyntaxError> {
         let after = Reader::new(value).small_integer();
-        self.named_after = Some(after.ok_or("x509: invalid inhibit any policy extension")?);
+        self.named_after = Some(after.ok_or(Invalid("inhibit any policy extension"))?);
         Ok(())
     }
 }

@@ -2,6 +2,8 @@
 
 use x509_cert::der::{AnyRef, Decode, Reader as _, SliceReader, Tagged};
 
+use super::error::CertificateSyntaxError::{self, Malformed};
+
 pub(super) const BOOLEAN: u8 = 0x01;
 pub(super) const INTEGER: u8 = 0x02;
 pub(super) const BIT_STRING: u8 = 0x03;
@@ -105,12 +107,12 @@ impl<'a> Reader<'a> {
     }
 
     /// The next elements as an algorithm: its identifier, and its parameters if it has any.
-    pub(super) fn algorithm(&mut self) -> Result<(&'a [u8], &'a [u8]), &'static str> {
-        let id = self.identifier().ok_or("x509: malformed OID")?;
+    pub(super) fn algorithm(&mut self) -> Result<(&'a [u8], &'a [u8]), CertificateSyntaxError> {
+        let id = self.identifier().ok_or(Malformed("OID"))?;
         if self.is_empty() {
             return Ok((id, &[]));
         }
-        Ok((id, self.any().ok_or("x509: malformed parameters")?.whole))
+        Ok((id, self.any().ok_or(Malformed("parameters"))?.whole))
     }
 
     /// The next element as a bit string, with its unused bits moved from the end to the beginning.

@@ -6,6 +6,8 @@ use rustls::pki_types::{SignatureVerificationAlgorithm, alg_id};
 use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
 
 use super::Certificate;
+use super::error::CertificateSyntaxError::{self, Malformed};
+use super::error::SignatureError;
 use super::reader::{Element, NULL, OBJECT_IDENTIFIER, Reader, SEQUENCE, constructed};
 use super::{keys, rsa};
 
@@ -46,12 +48,12 @@ pub(crate) enum Version {
 }
 
 impl PublicKey {
-    pub(super) fn read(der: Element<'_>) -> Result<Self, String> {
+    pub(super) fn read(der: Element<'_>) -> Result<Self, CertificateSyntaxError> {
         let mut fields = Reader::new(der.content);
         let algorithm = fields.content(SEQUENCE);
-        let algorithm = algorithm.ok_or("x509: malformed public key algorithm identifier")?;
+        let algorithm = algorithm.ok_or(Malformed("public key algorithm identifier"))?;
         let (id, parameters) = Reader::new(algorithm).algorithm()?;
-        let bytes = fields.aligned_bits().ok_or("x509: malformed subjectPublicKey")?;
+        let bytes = fields.aligned_bits().ok_or(Malformed("subjectPublicKey"))?;
         keys::check(id, parameters, &bytes)?;
         Ok(Self { der: der.whole.to_vec(), algorithm: algorithm.to_vec(), bytes })
     }
@@ -108,7 +110,7 @@ pub(super) fn check(
     certificate: &Certificate,
     authority: &PublicKey,
     algorithms: WebPkiSupportedAlgorithms,
-) -> Result<(), String> {
+) -> Result<(), SignatureError> {
     let Certificate { signature_algorithm, signed, signature, .. } = certificate;
     let id = identifier(signature_algorithm);
     let insecure = match id.strip_prefix(RSA) {
@@ -119,7 +121,7 @@ pub(super) fn check(
         _ => None,
     };
     if let Some(name) = insecure {
-        return Err(format!("x509: cannot verify signature: insecure algorithm {name}"));
+        return Err(SignatureError::InsecureAlgorithm(name));
     }
     // Only for PSS are the parameters important: they select the hash. Go ignores all others.
     let is_free =
@@ -134,21 +136,20 @@ pub(super) fn check(
     };
     let mut same = algorithms.all.iter().filter(|known| is_same(**known)).peekable();
     if same.peek().is_none() {
-        return Err("x509: cannot verify signature: algorithm unimplemented".to_owned());
+        return Err(SignatureError::UnknownAlgorithm);
     }
     let fits = same.find(|known| known.public_key_alg_id().as_ref() == authority.algorithm);
     let Some(algorithm) = fits else {
-        return Err("x509: the signature does not fit the kind of the authority's key".to_owned());
+        return Err(SignatureError::KeyTypeMismatch);
     };
     if verify(*algorithm, authority, signed, signature) {
         return Ok(());
     }
-    let why = match id {
-        _ if id.starts_with(RSA) => "crypto/rsa: verification error",
-        _ if id.starts_with(ECDSA) => "x509: ECDSA verification failure",
-        _ => "x509: Ed25519 verification failure",
-    };
-    Err(why.to_owned())
+    Err(match id {
+        _ if id.starts_with(RSA) => SignatureError::Rsa,
+        _ if id.starts_with(ECDSA) => SignatureError::Ecdsa,
+        _ => SignatureError::Ed25519,
+    })
 }
 
 fn verify(

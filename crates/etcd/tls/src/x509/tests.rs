@@ -63,11 +63,11 @@ fn decode(base64: &str) -> Vec<u8> {
 /// Verifies a certificate. Returns the verdict's name, as in the file, and the reason.
 fn judge(case: &Case<'_>, certificate: &[u8]) -> (&'static str, String) {
     let read_all = |all: &[&[u8]]| -> Result<Vec<_>, String> {
-        all.iter().map(|der| Certificate::read(der)).collect()
+        all.iter().map(|der| Certificate::read(der).map_err(|error| error.to_string())).collect()
     };
     let read = || {
         let (others, trusted) = (read_all(&case.others)?, read_all(&case.trusted)?);
-        Ok::<_, String>((Certificate::read(certificate)?, others, Authorities::new(trusted)))
+        Ok::<_, String>((read_all(&[certificate])?.remove(0), others, Authorities::new(trusted)))
     };
     let (certificate, others, authorities) = match read() {
         Ok(read) => read,

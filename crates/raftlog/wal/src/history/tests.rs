@@ -25,7 +25,8 @@ type Log = (u64, u64, u64, Vec<(u64, u64)>);
 
 fn log(items: &[Vec<Item>], commit: u64) -> Result<Log, String> {
     let hard_state = HardState { commit: Index(commit), ..HardState::default() };
-    let (contents, marker) = assemble(&items.concat(), hard_state)?;
+    let (contents, marker) =
+        assemble(&items.concat(), hard_state).map_err(|error| error.to_string())?;
     let runs = contents.runs().iter().map(|TermRun { first, term }| (first.0, term.0)).collect();
     Ok((marker.position.index.0, contents.first().0, contents.last().index.0, runs))
 }

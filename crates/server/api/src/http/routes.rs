@@ -139,6 +139,19 @@ enum Check {
     SerializableRead,
 }
 
+/// Why a check of `/livez` or `/readyz` fails.
+#[derive(Debug, thiserror::Error)]
+enum CheckFailure {
+    #[error("alarm activated: CORRUPT")]
+    CorruptAlarm,
+    #[error("not supported for learner")]
+    Learner,
+    #[error("{0}")]
+    Unhealthy(&'static str),
+    #[error("{}", .0.message())]
+    Status(tonic::Status),
+}
+
 impl Check {
     /// The checks of `/livez`. A member that fails them should be restarted.
     const LIVE: [Self; 1] = [Self::SerializableRead];
@@ -186,32 +199,33 @@ impl Pages {
         failure(StatusCode::OK, text)
     }
 
-    async fn holds(&self, check: Check) -> Result<(), String> {
+    async fn holds(&self, check: Check) -> Result<(), CheckFailure> {
         match check {
             Check::DataCorruption | Check::LinearizableRead
                 if self.shared.obstacle(Need::DATA).is_some() =>
             {
-                Err(error::in_words(&error::out_of_service()))
+                Err(CheckFailure::Status(error::out_of_service()))
             }
             Check::DataCorruption => {
                 let is_corrupt = self.shared.handle.published().alarms.any(AlarmType::Corrupt);
-                if is_corrupt { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
+                if is_corrupt { Err(CheckFailure::CorruptAlarm) } else { Ok(()) }
             }
             Check::LinearizableRead => {
                 let fitness = self.shared.diversion.fitness();
                 match fitness.problem() {
                     // The check waits as in etcd. Otherwise a short loss of the quorum would make a
                     // load balancer drop all members.
-                    Some(problem) if fitness == lifecycle::Fitness::CutOff => {
-                        self.read_one(Freshness::Linearizable).await.map_err(|_| problem.to_owned())
-                    }
-                    Some(problem) if !fitness.is_ready() => Err(problem.to_owned()),
+                    Some(problem) if fitness == lifecycle::Fitness::CutOff => self
+                        .read_one(Freshness::Linearizable)
+                        .await
+                        .map_err(|_| CheckFailure::Unhealthy(problem)),
+                    Some(problem) if !fitness.is_ready() => Err(CheckFailure::Unhealthy(problem)),
                     _ => self.read_one(Freshness::Linearizable).await,
                 }
             }
             Check::NonLearner => {
                 let refuses = self.shared.obstacle(Need::VOTER) == Some(Obstacle::Learner);
-                if refuses { Err("not supported for learner".to_owned()) } else { Ok(()) }
+                if refuses { Err(CheckFailure::Learner) } else { Ok(()) }
             }
             Check::SerializableRead => self.read_one(Freshness::Serializable).await,
         }
@@ -245,7 +259,7 @@ impl Pages {
     }
 
     /// Reads at most one key, to check that reads work.
-    async fn read_one(&self, freshness: Freshness) -> Result<(), String> {
+    async fn read_one(&self, freshness: Freshness) -> Result<(), CheckFailure> {
         let read = async {
             if freshness == Freshness::Linearizable {
                 self.shared.linearize().await?;
@@ -255,7 +269,7 @@ impl Pages {
         };
         match read.await {
             Ok(_) => Ok(()),
-            Err(status) => Err(error::in_words(&status)),
+            Err(status) => Err(CheckFailure::Status(status)),
         }
     }
 }

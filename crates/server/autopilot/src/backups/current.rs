@@ -15,6 +15,7 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use super::BackupTaskError;
 use super::duty::{has_cluster_id, provenance};
 use super::problems;
 use super::schedule::Schedule;
@@ -79,7 +80,10 @@ impl CurrentSchedule {
 }
 
 /// Checks that this member could save its next backup with these settings.
-pub(crate) async fn check_new_target(pilot: &Pilot, config: BackupConfig) -> Result<(), String> {
+pub(crate) async fn check_new_target(
+    pilot: &Pilot,
+    config: BackupConfig,
+) -> Result<(), BackupTaskError> {
     let (patience, pilot) = (pilot.config.request_timeout(), pilot.clone());
     let check = apart(async move || {
         let (overview, own) = (overview(&config).await?, provenance(&pilot));
@@ -91,16 +95,16 @@ pub(crate) async fn check_new_target(pilot: &Pilot, config: BackupConfig) -> Res
             let attempt = BackupAttempt { relation, is_foreign: false, placement, data };
             matches!(attempt.decide(), Succession::Refuse(_))
         };
-        let why = match overview.newest() {
-            Some(backup) if is_refused(backup) => "has the backups of another cluster or timeline",
+        let why: fn(String) -> BackupTaskError = match overview.newest() {
+            Some(backup) if is_refused(backup) => BackupTaskError::ForeignBackups,
             Some(backup) if !backup.recipients().is_empty() && config.recipients.is_empty() => {
-                "has encrypted backups; set backup-encrypt-to too, or choose another target"
+                BackupTaskError::EncryptedBackups
             }
             _ => return Ok(open(&config)?.check_writable(&pki::new_secret()).await?),
         };
-        Err(format!("{} {why}", config.target))
+        Err(why(config.target))
     });
-    timeout(patience, check).await.map_err(|_| "the backup target does not respond")?
+    timeout(patience, check).await.map_err(|_| BackupTaskError::TargetTimeout)?
 }
 
 /// The backups in a target that a retention period does not keep.
@@ -108,19 +112,19 @@ pub(crate) async fn older_than(
     pilot: &Pilot,
     target: &str,
     period: Duration,
-) -> Result<Vec<Manifest>, String> {
+) -> Result<Vec<Manifest>, BackupTaskError> {
     let settings = [("backup-target".to_owned(), target.to_owned())].into();
     let config = pilot.config.with_live_settings(&settings)?.cluster.autopilot.backups;
-    let config = config.ok_or("the target is empty")?;
+    let config = config.ok_or(BackupTaskError::EmptyTarget)?;
     let listed = apart(async move || Ok(backup::older_than(&open(&config)?, period).await?));
     timeout(pilot.config.request_timeout(), listed)
         .await
-        .map_err(|_| "listing them has timed out")?
+        .map_err(|_| BackupTaskError::ListTimeout)?
 }
 
 fn wanted(pilot: &Pilot) -> Option<BackupConfig> {
     let config = pilot.effective_config().unwrap_or_else(|error| {
-        warn!("error" = error, "ignoring the shared backup settings");
+        warn!("error" = %error, "ignoring the shared backup settings");
         (*pilot.config).clone()
     });
     config.cluster.autopilot.backups.filter(|backups| backups.saves)

@@ -8,6 +8,7 @@ use tracing::warn;
 use units::NodeId;
 use upkeep::question::{Answer, Question};
 
+use super::BackupTaskError;
 use crate::pilot::Pilot;
 
 /// The leader saves the backups. If it has no target or cannot use it, the first member that can
@@ -35,8 +36,8 @@ pub(super) async fn is_in_charge(pilot: &Pilot) -> bool {
 pub(super) fn own_newest<'a>(
     pilot: &Pilot,
     overview: &'a Overview,
-) -> Result<Option<&'a Manifest>, String> {
-    let ledger = pilot.handle.published().backup_ledger().map_err(|fault| fault.to_string())?;
+) -> Result<Option<&'a Manifest>, BackupTaskError> {
+    let ledger = pilot.handle.published().backup_ledger()?;
     let own = provenance(pilot);
     let is_own = |backup: &&Manifest| match own.timeline.compare(backup.timeline()) {
         TimelineRelation::Same => {

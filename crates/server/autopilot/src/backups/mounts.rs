@@ -6,6 +6,7 @@ use std::{env, fs};
 use config::BackupConfig;
 use pki::MachineDir;
 
+use super::BackupTaskError;
 use super::problems::command;
 use crate::pilot::Pilot;
 
@@ -13,7 +14,7 @@ const MOUNTED: &str = "/proc/self/mounts";
 
 /// Fails if `/etc/fstab` has a disk for this directory that is not mounted. As with `mount`, the
 /// variable `LIBMOUNT_FSTAB` names another table.
-pub(super) fn check(directory: &Path) -> Result<(), String> {
+pub(super) fn check(directory: &Path) -> Result<(), BackupTaskError> {
     let table = env::var("LIBMOUNT_FSTAB").unwrap_or_else(|_| "/etc/fstab".into());
     let (Some(wanted), Some(mounted)) = (points(&table), points(MOUNTED)) else {
         return Ok(());
@@ -29,7 +30,9 @@ pub(super) fn check(directory: &Path) -> Result<(), String> {
             && !point.canonicalize().is_ok_and(|point| mounted.contains(&point))
     };
     match wanted.iter().find(is_missing) {
-        Some(point) => Err(format!("{} is in {table}, but is not mounted", point.display())),
+        Some(point) => {
+            Err(BackupTaskError::NotMounted(point.display().to_string(), table.to_string()))
+        }
         None => Ok(()),
     }
 }
@@ -50,7 +53,7 @@ pub(super) fn check_remembered(
     pilot: &Pilot,
     config: &BackupConfig,
     argument: String,
-) -> Result<(), String> {
+) -> Result<(), BackupTaskError> {
     let note = pki::read(&notes(pilot).file(MachineDir::USED_TARGET)).unwrap_or_default();
     let Some(point) = note.strip_prefix(&format!("{}\n", config.target)) else { return Ok(()) };
     if points(MOUNTED).is_none_or(|mounted| mounted.contains(&point.into())) {
@@ -58,12 +61,7 @@ pub(super) fn check_remembered(
     }
     let mut save = vec!["backup".to_owned(), "save".to_owned(), argument, "--new-cluster".into()];
     save.extend(backup::encryption_flags(&config.recipients));
-    Err(format!(
-        "{} lacks the backups of this cluster, because {point} is not mounted; to use the \
-         directory without that disk, run `{}`",
-        config.target,
-        command(&save)
-    ))
+    Err(BackupTaskError::DiskMissing(config.target.to_string(), point.to_string(), command(&save)))
 }
 
 /// Where the member notes its target. The directory of a machine outlives the data.

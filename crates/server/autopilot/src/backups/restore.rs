@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use super::BackupTaskError;
 use super::target::{apart, clear, newest, open, open_to_restore};
 
 /// How often a restore says what it is doing. A short one says nothing.
@@ -40,7 +41,7 @@ const LEASE_TTL_S: i64 = 60;
 /// # Errors
 ///
 /// When one is malformed.
-pub fn check_flags(config: &AutopilotConfig) -> Result<(), String> {
+pub fn check_flags(config: &AutopilotConfig) -> Result<(), BackupTaskError> {
     for backups in config.backups.iter().flat_map(|it| [it.clone(), source(it, &config.restore)]) {
         open(&backups)?;
     }
@@ -55,26 +56,27 @@ pub fn check_flags(config: &AutopilotConfig) -> Result<(), String> {
 /// # Errors
 ///
 /// When they are malformed, or contradict each other.
-pub fn restore_point(config: &RestoreConfig) -> Result<RestorePoint, String> {
+pub fn restore_point(config: &RestoreConfig) -> Result<RestorePoint, BackupTaskError> {
     point_with(config, |text| PastTime::parse_past(text, &Zoned::now()))
 }
 
 fn point_with(
     config: &RestoreConfig,
     parse: impl Fn(&str) -> Result<Timestamp, &'static str>,
-) -> Result<RestorePoint, String> {
+) -> Result<RestorePoint, BackupTaskError> {
     let flag = flag_prefix(config);
     if config.number.into_iter().chain(config.revision).any(|value| value <= 0) {
-        return Err(format!("{flag}number and {flag}rev must be positive"));
+        return Err(BackupTaskError::PointNotPositive(flag));
     }
     match (config.number.map(i64::unsigned_abs), config.revision, &config.time) {
         (number, None, None) => Ok(number.map_or(RestorePoint::Newest, RestorePoint::Number)),
         (number, Some(revision), None) => Ok(RestorePoint::Revision(revision, number)),
         (number, None, Some(text)) => {
-            let time = parse(text).map_err(|why| format!("{flag}time {text:?} {why}"))?;
+            let time = parse(text)
+                .map_err(|why| BackupTaskError::InvalidTime(flag, text.to_string(), why))?;
             Ok(RestorePoint::Time(time, number))
         }
-        _ => Err(format!("{flag}time cannot be combined with {flag}rev")),
+        _ => Err(BackupTaskError::TimeWithRevision(flag)),
     }
 }
 
@@ -84,7 +86,10 @@ fn point_with(
 /// # Errors
 ///
 /// As [`has_any`].
-pub async fn must_restore(target: &BackupConfig, config: &RestoreConfig) -> Result<bool, String> {
+pub async fn must_restore(
+    target: &BackupConfig,
+    config: &RestoreConfig,
+) -> Result<bool, BackupTaskError> {
     let is_named =
         config.source.is_some() || !matches!(restore_point(config)?, RestorePoint::Newest);
     // A target that is only read may be lost along with the cluster.
@@ -99,7 +104,7 @@ pub async fn must_restore(target: &BackupConfig, config: &RestoreConfig) -> Resu
 /// # Errors
 ///
 /// When it cannot be listed, or its disk is not mounted.
-pub async fn has_any(config: &BackupConfig) -> Result<bool, String> {
+pub async fn has_any(config: &BackupConfig) -> Result<bool, BackupTaskError> {
     let config = config.clone();
     apart(async move || {
         // The second call fails if there are only damaged manifests.
@@ -117,9 +122,11 @@ pub async fn restore(
     config: &Config,
     stores: &ChosenStores,
     founders: &[Member],
-) -> Result<(), String> {
-    let (backups, stores) =
-        (config.cluster.autopilot.backups.clone().ok_or("no target")?, stores.clone());
+) -> Result<(), BackupTaskError> {
+    let (backups, stores) = (
+        config.cluster.autopilot.backups.clone().ok_or(BackupTaskError::NoTarget)?,
+        stores.clone(),
+    );
     let (root, scratch) = (config.data_dir.clone(), config.data_dir.join("restoring"));
     // Each member publishes its own name later, and names need not differ.
     let named = |it: &Member| pki::hash(it.peer_urls.concat());
@@ -149,14 +156,12 @@ pub async fn restore(
         let Restored { backup, revision, .. } = restored;
         restore.bump = bump(Timestamp::now(), backup.time, revision, newest);
         let written = restore.run_in_place(&stores, &mut |step| report(step.to_string()));
-        written.map_err(|error| error.to_string())?;
+        written?;
         fs::remove_file(&restore.snapshot)
             .and_then(|()| fs::rename(restore.data_dir.join("member"), root.join("member")))
             .and_then(|()| home::sync_names(&root))
             .and_then(|()| fs::remove_dir_all(&scratch))
-            .map_err(|error| {
-                format!("cannot move the data out of {}: {error}", scratch.display())
-            })?;
+            .map_err(|error| BackupTaskError::Move(scratch.display().to_string(), error))?;
         info!("number" = backup.number, "time" = %backup.time, "restored a backup");
         Ok(())
     });
@@ -189,7 +194,7 @@ async fn merge(
     config: &RestoreConfig,
     scratch: &Path,
     report: &dyn Fn(String),
-) -> Result<(Restored, i64), String> {
+) -> Result<(Restored, i64), BackupTaskError> {
     let (source, point) = (source(target, config), restore_point(config)?);
     let store = open_to_restore(&source)?.with_scratch(scratch.to_owned());
     let last = newest(&source).await?;
@@ -197,7 +202,7 @@ async fn merge(
     let own = newest(target).await.or_else(|why| if target.saves { Err(why) } else { Ok(None) })?;
     if let Some(own) = own.as_ref().filter(|_| target.saves) {
         let selected = backup::select(&store, point).await;
-        let selected = selected.map_err(|why| format!("{why}; check --autopilot-restore-*"))?;
+        let selected = selected.map_err(BackupTaskError::NoSuchPoint)?;
         // A relative time selects another point each time, so any earlier restore may have used it.
         let may_be_left_over = config.time.as_deref().is_some_and(PastTime::is_relative)
             && own.timeline().ancestors.iter().any(|fork| fork.cause != ForkCause::Forced);
@@ -206,20 +211,14 @@ async fn merge(
             || is_repeated(&selected, own)
             || may_be_left_over
         {
-            return Err(format!(
-                "--backup-target has backups up to number {}, which may be of a cluster that was \
-                 restored before with these flags; to keep their writes, remove the \
-                 --autopilot-restore-* flags; to discard them, restore with \
-                 --autopilot-restore-from and an empty --backup-target",
-                own.number
-            ));
+            return Err(BackupTaskError::MayRepeatRestore(own.number));
         }
     }
     let has_hash = |file: &Path, hash| {
         report("verifying the hash".into());
         let checked =
             StateCopy::has_hash(&Parts::compiled_in(), file, &scratch.join("check"), hash);
-        checked.map_err(|error| error.to_string())
+        Ok(checked?)
     };
     let progress = |position, length| report(format!("reading backup {position} of {length}"));
     let flag = format!("{}skip-hash-check", flag_prefix(config));

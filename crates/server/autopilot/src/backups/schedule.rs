@@ -21,6 +21,7 @@ use services::Services;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use super::BackupTaskError;
 use super::duty::{commit_identity, is_in_charge, own_newest};
 use super::target::{apart, as_argument, is_directory, newest, open, overview};
 use super::target_state::TargetState;
@@ -95,9 +96,9 @@ impl Schedule {
                         true => "failed to save a backup",
                         false => "failed to use --backup-target",
                     };
-                    warn!("error" = error, "{what}");
+                    warn!("error" = %error, "{what}");
                     let text = format!("member {} {what}", handle.identity().node);
-                    handle.note(&Incident::Backup(text), &error);
+                    handle.note(&Incident::Backup(text), &error.to_string());
                     retry
                 }
             };
@@ -132,12 +133,13 @@ impl Schedule {
             });
             let probed = timeout(probe_time, running).await;
             probe.take_if(|_| probed.is_ok());
-            handle.set_saves_backups(probed == Ok(Ok(())) && !self.target.lock().has_failed);
+            handle
+                .set_saves_backups(matches!(probed, Ok(Ok(()))) && !self.target.lock().has_failed);
         }
     }
 
     /// Returns the time until the next backup; `None` if it is overdue.
-    async fn round(&self, services: Services) -> Result<Option<Duration>, String> {
+    async fn round(&self, services: Services) -> Result<Option<Duration>, BackupTaskError> {
         let (overview, own) = self.survey().await?;
         let newest = overview.newest();
         let waited = newest.map(|it| (it.clock().elapsed_ms, self.waited(it))).unwrap_or_default();
@@ -159,7 +161,7 @@ impl Schedule {
         own: Option<Manifest>,
         waited: (u64, Duration),
         was_damaged: bool,
-    ) -> Result<Option<Duration>, String> {
+    ) -> Result<Option<Duration>, BackupTaskError> {
         let scratch = scratch::prepare(&self.pilot, &self.config)?;
         let store = open(&self.config)?.with_scratch(scratch.clone());
         let saved = match scratch::check_space(&self.pilot, &self.config, &scratch) {
@@ -193,7 +195,7 @@ impl Schedule {
     }
 
     /// Looks into the target, and updates the metrics. Also returns the cluster's newest backup.
-    async fn survey(&self) -> Result<(Overview, Option<Manifest>), String> {
+    async fn survey(&self) -> Result<(Overview, Option<Manifest>), BackupTaskError> {
         let (pilot, config) = (&self.pilot, &self.config);
         let overview = overview(config).await?;
         if !overview.newest().is_some_and(Manifest::confirms_target) {
@@ -247,7 +249,7 @@ impl Schedule {
         client: &Client,
         waited: (u64, Duration),
         is_damaged: bool,
-    ) -> Result<Manifest, String> {
+    ) -> Result<Manifest, BackupTaskError> {
         let commit_identity = &|| commit_identity(self.pilot.clone()).boxed();
         let was_overtaken = self.target.lock().was_overtaken;
         let options = SaveOptions {

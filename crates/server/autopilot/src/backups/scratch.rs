@@ -8,11 +8,12 @@ use config::BackupConfig;
 use home::{SpaceDemand, SpaceLimits};
 use tracing::warn;
 
+use super::BackupTaskError;
 use super::target::apart;
 use crate::pilot::Pilot;
 
 /// Chooses and cleans a directory for temporary files.
-pub(super) fn prepare(pilot: &Pilot, config: &BackupConfig) -> Result<PathBuf, String> {
+pub(super) fn prepare(pilot: &Pilot, config: &BackupConfig) -> Result<PathBuf, BackupTaskError> {
     let (usual, spill) = scratch_directories(pilot);
     for directory in [&usual].into_iter().chain(&spill) {
         remove_drafts(directory)?;
@@ -27,8 +28,8 @@ pub(super) fn check_space(
     pilot: &Pilot,
     config: &BackupConfig,
     scratch: &Path,
-) -> Result<(), String> {
-    let disk = rustix::fs::statvfs(scratch).map_err(|error| error.to_string())?;
+) -> Result<(), BackupTaskError> {
+    let disk = rustix::fs::statvfs(scratch).map_err(std::io::Error::from)?;
     let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks * disk.f_frsize);
     let device = |path: &Path| Some(path.metadata().ok()?.dev());
     // The second copy is the ciphertext for a bucket, or the backup itself.
@@ -40,10 +41,7 @@ pub(super) fn check_space(
     let needed = SpaceLimits::new(total, demand).ample + copy * copies;
     let why = || {
         let place = scratch.display();
-        format!(
-            "{place} has {free} free bytes, and a backup needs {needed}; see \
-                 --backup-spill-dir; the Raft log also grows while a member is down"
-        )
+        BackupTaskError::NoSpace(place.to_string(), free, needed)
     };
     (free >= needed).then_some(()).ok_or_else(why)
 }
@@ -56,7 +54,7 @@ pub(super) async fn remove_scratch(pilot: &Pilot) {
         Ok([usual].iter().chain(&spill).try_for_each(|it| remove_drafts(it))?)
     });
     if let Err(error) = removed.await {
-        warn!("error" = error, "failed to remove the files of an interrupted backup");
+        warn!("error" = %error, "failed to remove the files of an interrupted backup");
     }
 }
 

@@ -8,6 +8,7 @@ use config::BackupConfig;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
+use super::BackupTaskError;
 use super::mounts;
 
 /// The target, without private keys.
@@ -15,7 +16,7 @@ use super::mounts;
 /// # Errors
 ///
 /// When the target or a recipient is malformed.
-pub fn open(config: &BackupConfig) -> Result<Store, String> {
+pub fn open(config: &BackupConfig) -> Result<Store, BackupTaskError> {
     let store = match config.target.split_once("://") {
         Some((scheme, location)) => Store::in_bucket(scheme, location, &BucketOptions::from_env())?,
         None if !config.saves && is_snapshot(&config.target) => {
@@ -31,7 +32,7 @@ pub fn open(config: &BackupConfig) -> Result<Store, String> {
 /// # Errors
 ///
 /// As [`open`], and when that file cannot be read.
-pub fn open_to_restore(config: &BackupConfig) -> Result<Store, String> {
+pub fn open_to_restore(config: &BackupConfig) -> Result<Store, BackupTaskError> {
     let identities = config.identity_file.as_deref().map(Identities::read).transpose()?;
     Ok(open(config)?.with_identities(identities.unwrap_or_default()))
 }
@@ -43,17 +44,20 @@ pub fn is_snapshot(source: &str) -> bool {
 }
 
 /// The newest readable backup. Fails for a directory that is missing, or whose disk is.
-pub(super) async fn newest(config: &BackupConfig) -> Result<Option<Manifest>, String> {
+pub(super) async fn newest(config: &BackupConfig) -> Result<Option<Manifest>, BackupTaskError> {
     if_mounted(config, backup::newest_readable(&open(config)?).await)
 }
 
 /// The writers of the target. Fails as [`newest`] does.
-pub(super) async fn overview(config: &BackupConfig) -> Result<Overview, String> {
+pub(super) async fn overview(config: &BackupConfig) -> Result<Overview, BackupTaskError> {
     if_mounted(config, backup::overview(&open(config)?).await)
 }
 
 /// The access comes first, because it can cause the mount.
-fn if_mounted<T>(config: &BackupConfig, access: Result<T, backup::Error>) -> Result<T, String> {
+fn if_mounted<T>(
+    config: &BackupConfig,
+    access: Result<T, backup::Error>,
+) -> Result<T, BackupTaskError> {
     if is_directory(config) {
         mounts::check(config.target.as_ref())?;
     }
@@ -72,31 +76,31 @@ pub(super) fn as_argument(config: &BackupConfig) -> String {
 
 /// Runs work on a new thread. If this future is dropped, the work is dropped when it next waits.
 pub(super) async fn apart<T: Send + 'static>(
-    work: impl AsyncFnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
+    work: impl AsyncFnOnce() -> Result<T, BackupTaskError> + Send + 'static,
+) -> Result<T, BackupTaskError> {
     let (mut sender, result) = oneshot::channel();
     let run = move || {
         let done = match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(async {
                 tokio::select! {
                     done = work() => done,
-                    () = sender.closed() => Err("cancelled".to_owned()),
+                    () = sender.closed() => Err(BackupTaskError::Canceled),
                 }
             }),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         };
         // The receiver is gone if the work was cancelled.
         drop(sender.send(done));
     };
-    thread::Builder::new().name("backups".into()).spawn(run).map_err(|error| error.to_string())?;
-    result.await.map_err(|_| "the thread for backups has failed")?
+    thread::Builder::new().name("backups".into()).spawn(run)?;
+    result.await.map_err(|_| BackupTaskError::ThreadFailed)?
 }
 
 /// Replaces a directory with an empty one. A member that was killed leaves files in it.
-pub(super) fn clear(directory: &Path) -> Result<(), String> {
+pub(super) fn clear(directory: &Path) -> Result<(), BackupTaskError> {
     if directory.exists() {
         let removed = std::fs::remove_dir_all(directory);
-        removed.map_err(|error| format!("cannot remove {}: {error}", directory.display()))?;
+        removed.map_err(|error| BackupTaskError::Remove(directory.display().to_string(), error))?;
     }
     Ok(pki::make_directory(directory)?)
 }

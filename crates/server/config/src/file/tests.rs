@@ -10,7 +10,7 @@ fn values(text: &str) -> Vec<(&'static str, String)> {
 }
 
 fn refusal(text: &str) -> String {
-    ConfigFile::parse(text.as_bytes()).expect_err(text)
+    ConfigFile::parse(text.as_bytes()).expect_err(text).to_string()
 }
 
 #[test]
@@ -110,9 +110,10 @@ fn files_are_read_as_people_save_them() {
     for empty in ["", "\n", "# nothing\r\n", "{}"] {
         assert_eq!(read(empty), ConfigFile::default(), "{empty:?}");
     }
-    let latin = ConfigFile::parse(b"name: Gr\xf6\xdfe\n").expect_err("it is not UTF-8");
+    let latin = ConfigFile::parse(b"name: Gr\xf6\xdfe\n").expect_err("it is not UTF-8").to_string();
     assert_eq!(latin, "error converting YAML to JSON: yaml: invalid leading UTF-8 octet");
-    let nul = ConfigFile::parse(b"n\0a\0m\0e\0").expect_err("it is UTF-16 without a mark");
+    let nul =
+        ConfigFile::parse(b"n\0a\0m\0e\0").expect_err("it is UTF-16 without a mark").to_string();
     assert!(nul.ends_with("yaml: control characters are not allowed"), "{nul}");
 }
 
@@ -195,5 +196,7 @@ fn each_item_of_a_list_is_one_value() {
     for text in ["tls-san: [a, b]", "tls-san: a,b"] {
         assert_eq!(ConfigFile::parse(text.as_bytes()).unwrap().values, [("tls-san", "a,b".into())]);
     }
-    assert!(ConfigFile::parse(b"log-outputs: stderr").unwrap_err().contains("[]string"));
+    assert!(
+        ConfigFile::parse(b"log-outputs: stderr").unwrap_err().to_string().contains("[]string")
+    );
 }

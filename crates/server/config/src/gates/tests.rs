@@ -47,6 +47,6 @@ fn etcd_would_complain_in_these_words() {
         ("leaseCheckpoint=true", "unrecognized feature gate: leaseCheckpoint"),
         ("=true", "unrecognized feature gate: "),
     ] {
-        assert_eq!(Gates::parse(text), Err(words.to_owned()));
+        assert_eq!(Gates::parse(text).unwrap_err().to_string(), words);
     }
 }

@@ -19,18 +19,18 @@ fn numbers_are_read_as_go_reads_them() {
     for text in
         ["", "x", "1x", "0x", "_1", "1_", "1__0", "0x_", " 1", "-1", "+1", "--1", "1.0", "1e3"]
     {
-        assert_eq!(SettingType::Uint.parse(text), Err("parse error".to_owned()), "{text}");
+        assert_eq!(SettingType::Uint.parse(text).unwrap_err().to_string(), "parse error", "{text}");
     }
     for (text, why) in [("4294967296", "value out of range"), ("-1", "invalid syntax")] {
         let words = format!("strconv.ParseUint: parsing {text:?}: {why}");
-        assert_eq!(SettingType::Uint32.parse(text), Err(words));
+        assert_eq!(SettingType::Uint32.parse(text).unwrap_err().to_string(), words);
     }
     for (kind, text) in [
         (SettingType::Uint, "18446744073709551616"),
         (SettingType::Int, "9223372036854775808"),
         (SettingType::Int, "999999999999999999999999999999999999999999"),
     ] {
-        assert_eq!(kind.parse(text), Err("value out of range".to_owned()), "{text}");
+        assert_eq!(kind.parse(text).unwrap_err().to_string(), "value out of range", "{text}");
     }
 }
 

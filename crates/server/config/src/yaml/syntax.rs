@@ -9,6 +9,8 @@ use std::panic::catch_unwind;
 use libyaml_safer::{ErrorKind, EventData, ScalarStyle};
 use saphyr_parser::Event as Standard;
 
+use super::error::YamlError;
+
 /// A step through a document.
 pub(super) enum Event {
     /// The value that has the anchor with this name.
@@ -31,14 +33,14 @@ pub(super) enum Form {
 type Events = Vec<(Event, Option<String>, u64)>;
 
 /// The events of the first document. The error has the words of etcd's parser.
-pub(super) fn events(text: &str) -> Result<Events, String> {
+pub(super) fn events(text: &str) -> Result<Events, YamlError> {
     // `libyaml-safer` panics at some malformed tags.
     let read = catch_unwind(|| as_etcd(text));
-    let read = read.unwrap_or_else(|_| Err("yaml: the file cannot be parsed".to_owned()));
+    let read = read.unwrap_or(Err(YamlError::ParserPanicked));
     read.or_else(|error| as_standard(text).ok_or(error))
 }
 
-fn as_etcd(text: &str) -> Result<Events, String> {
+fn as_etcd(text: &str) -> Result<Events, YamlError> {
     // The library cannot read a block of text whose last line has no end.
     let ended = if text.ends_with('\n') { text.to_owned() } else { format!("{text}\n") };
     let mut parser = libyaml_safer::Parser::new();
@@ -69,10 +71,10 @@ fn as_etcd(text: &str) -> Result<Events, String> {
 }
 
 /// Go counts lines from 0, and corrects that only for errors of the scanner.
-fn in_words(error: &libyaml_safer::Error) -> String {
+fn in_words(error: &libyaml_safer::Error) -> YamlError {
     let line = error.problem_mark().map_or(0, |mark| mark.line);
     let line = line + u64::from(line == 0 || error.kind() == ErrorKind::Scanner);
-    format!("yaml: line {line}: {}", error.problem())
+    YamlError::Syntax { line, problem: error.problem() }
 }
 
 fn as_standard(text: &str) -> Option<Events> {

@@ -66,9 +66,9 @@ fn values_can_be_used_again() {
     let other = map([("cert", text("c")), ("key", text("other"))]);
     let read = parse("a: &tls\n  cert: c\n  key: k\nb: *tls\nc:\n  <<: *tls\n  key: other\n");
     assert_eq!(read, Ok(map([("a", tls.clone()), ("b", tls), ("c", other)])));
-    let error = parse("a: &a\n  b: *a\n").expect_err("it contains itself");
+    let error = parse("a: &a\n  b: *a\n").expect_err("it contains itself").to_string();
     assert!(error.contains("contains itself"), "{error}");
-    let error = parse("a: 1\n<<: 2\n").expect_err("a number is no map");
+    let error = parse("a: 1\n<<: 2\n").expect_err("a number is no map").to_string();
     assert!(error.contains("map merge requires map"), "{error}");
 }
 
@@ -89,7 +89,7 @@ fn files_mean_what_they_mean_to_etcd() {
     ] {
         assert_eq!(parse(written), Ok(parse(plain).expect(plain)), "{written:?}");
     }
-    let error = parse("a: 1\nb: @c\n").expect_err("the character is reserved");
+    let error = parse("a: 1\nb: @c\n").expect_err("the character is reserved").to_string();
     assert_eq!(error, "yaml: line 2: found character that cannot start any token");
 }
 
@@ -113,7 +113,7 @@ fn errors_have_a_line() {
         ("a: 1\n b: 2\n", "yaml: line 2: "),
         ("a: 1\n? [b]\n: 2\n", "yaml: line 2: unsupported map key"),
     ] {
-        let error = parse(written).expect_err(written);
+        let error = parse(written).expect_err(written).to_string();
         assert!(error.starts_with(beginning), "{written}: {error}");
     }
 }
@@ -121,13 +121,13 @@ fn errors_have_a_line() {
 #[test]
 fn a_small_file_does_not_fill_the_memory() {
     let deep = "[".repeat(DEPTH_MAX + 1) + &"]".repeat(DEPTH_MAX + 1);
-    let error = parse(&deep).expect_err("it is too deep");
+    let error = parse(&deep).expect_err("it is too deep").to_string();
     assert!(error.ends_with("exceeded max depth of 64"), "{error}");
     let mut lines = "a0: &a0 [1, 1]\n".to_owned();
     for line in 1..COPIES_MAX.ilog2() + 2 {
         let former = line - 1;
         lines.push_str(&format!("a{line}: &a{line} [*a{former}, *a{former}]\n"));
     }
-    let error = parse(&lines).expect_err("each line doubles the size");
+    let error = parse(&lines).expect_err("each line doubles the size").to_string();
     assert!(error.ends_with("excessive aliasing"), "{error}");
 }

@@ -32,7 +32,7 @@ pub struct Adoption {
 }
 
 /// Finds out what these members do.
-type Ask<'a> = &'a mut dyn FnMut(&[Member]) -> Result<Others, String>;
+type Ask<'a> = &'a mut dyn FnMut(&[Member]) -> Result<Others, Error>;
 
 /// Converts the data directory if it is etcd's, or continues a conversion that was interrupted. If
 /// an earlier version has converted it to a separate directory, moves that data back. Afterwards
@@ -59,7 +59,7 @@ pub fn adopt(adoption: &Adoption, tell: &mut dyn FnMut(Progress)) -> Result<(), 
 /// etcd's.
 pub fn adopt_beside(
     adoption: &Adoption,
-    ask: &mut dyn FnMut(&[Member]) -> Result<Others, String>,
+    ask: &mut dyn FnMut(&[Member]) -> Result<Others, Error>,
     tell: &mut dyn FnMut(Progress),
 ) -> Result<(), Error> {
     if adoption.task()?.is_none() {
@@ -141,7 +141,7 @@ impl Adoption {
             let files = EtcdFiles::open(&self.data_dir, &source, &target, tell)?;
             let members = files.others()?;
             let others = if members.is_empty() { Ok(Others::Stopped) } else { ask(&members) };
-            match others.map_err(Error::DataDir)? {
+            match others? {
                 Others::Stopped => {
                     Import::of(files, settings, &target, tell)?
                         .into_member(&self.chosen, &target)?;

@@ -70,6 +70,24 @@ pub fn founders(cluster: &BTreeMap<String, Urls>, token: &str) -> Vec<Member> {
     members
 }
 
+/// Why a restore's flags do not describe a cluster with this member. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+enum InitialClusterError {
+    #[error(transparent)]
+    Url(#[from] urls::BadUrl),
+    #[error("couldn't find local name {name:?} in the initial cluster configuration")]
+    NameNotListed { name: String },
+    #[error(
+        "--initial-cluster has {name}={url} but missing from \
+         --initial-advertise-peer-urls={advertised}"
+    )]
+    NotAdvertised { name: String, url: String, advertised: String },
+    #[error("--initial-advertise-peer-urls has {url} but missing from --initial-cluster={cluster}")]
+    NotListed { url: String, cluster: String },
+    #[error("initial cluster {cluster} has duplicate url")]
+    DuplicateUrl { cluster: String },
+}
+
 impl Restore {
     /// Writes the directory with these parts, and compares it with the file. If this fails, nothing
     /// is left. If it is interrupted, no server opens the directory, and it can be run again.
@@ -125,7 +143,7 @@ impl Restore {
     ///
     /// The flags contradict each other.
     pub fn members(&self) -> Result<(Identity, Members), Error> {
-        self.membership().map_err(Error::DataDir)
+        self.membership().map_err(|why| Error::DataDir(why.to_string()))
     }
 
     fn write(
@@ -154,32 +172,32 @@ impl Restore {
     }
 
     /// The ids and the members that the flags describe. The errors are etcd's.
-    fn membership(&self) -> Result<(Identity, Members), String> {
-        let advertised = Urls::parse_list(&self.peer_urls).map_err(|error| error.to_string())?;
-        let cluster = urls::parse_cluster(&self.cluster).map_err(|error| error.to_string())?;
+    fn membership(&self) -> Result<(Identity, Members), InitialClusterError> {
+        let advertised = Urls::parse_list(&self.peer_urls)?;
+        let cluster = urls::parse_cluster(&self.cluster)?;
         let name = &self.name;
-        let own = cluster.get(name).ok_or_else(|| {
-            format!("couldn't find local name {name:?} in the initial cluster configuration")
-        })?;
+        let own = cluster
+            .get(name)
+            .ok_or_else(|| InitialClusterError::NameNotListed { name: name.to_string() })?;
         let missing = |all: &Urls, from: &Urls| {
             all.iter().find(|url| !from.iter().any(|other| is_same_place(url, other))).cloned()
         };
         if let Some(url) = missing(own, &advertised) {
-            return Err(format!(
-                "--initial-cluster has {name}={url} but missing from \
-                 --initial-advertise-peer-urls={}",
-                self.peer_urls
-            ));
+            return Err(InitialClusterError::NotAdvertised {
+                name: name.to_string(),
+                url: url.to_string(),
+                advertised: self.peer_urls.to_string(),
+            });
         }
         if let Some(url) = missing(&advertised, own) {
-            return Err(format!(
-                "--initial-advertise-peer-urls has {url} but missing from --initial-cluster={}",
-                self.cluster
-            ));
+            return Err(InitialClusterError::NotListed {
+                url: url.to_string(),
+                cluster: self.cluster.to_string(),
+            });
         }
         let mut seen = BTreeSet::new();
         if !cluster.values().flat_map(Urls::iter).all(|url| seen.insert(url.as_str())) {
-            return Err(format!("initial cluster {} has duplicate url", self.cluster));
+            return Err(InitialClusterError::DuplicateUrl { cluster: self.cluster.to_string() });
         }
         let founders = founders(&cluster, &self.token).into_iter();
         let current: BTreeMap<_, _> = founders.map(|member| (NodeId(member.id), member)).collect();

@@ -153,7 +153,7 @@ impl Fixture {
     }
 
     /// Returns the ids of the members that the conversion asks for.
-    fn adopt(&self, answer: Result<Others, String>) -> Result<Vec<u64>, Error> {
+    fn adopt(&self, answer: Result<Others, Error>) -> Result<Vec<u64>, Error> {
         let adoption = Adoption {
             data_dir: self.root.clone(),
             wal_dir: self.wal_dir.clone(),
@@ -215,7 +215,7 @@ fn open_log(folder: &Path) -> Opened {
 fn a_member_keeps_version_vote_and_entries_on_its_way_to_etcdd_and_back() {
     let fixture = Fixture::usual();
     assert_eq!(fixture.adopt(Ok(RUNNING)), Ok(vec![2, 3]));
-    assert_eq!(fixture.adopt(Err("not asked".to_owned())), Ok(Vec::new()));
+    assert_eq!(fixture.adopt(Err(Error::DataDir("not asked".to_owned()))), Ok(Vec::new()));
     let check_state = || {
         let published = fixture.published().unwrap();
         let versions = (published.cluster_version, published.open_version());
@@ -269,7 +269,7 @@ fn the_question_names_members_that_only_the_log_has() {
     }
     assert_eq!(Fixture::of(entries, 3, 4).adopt(Ok(Others::Stopped)), Ok(vec![3, 4]));
     let alone = Fixture::of(state::bootstrap(&[member(1)]), 1, 1);
-    assert_eq!(alone.adopt(Err("not asked".to_owned())), Ok(Vec::new()));
+    assert_eq!(alone.adopt(Err(Error::DataDir("not asked".to_owned()))), Ok(Vec::new()));
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn what_prevents_running_beside_etcd_leaves_the_directory_to_etcd() {
     });
     let key = v2("PUT", "/0/other", "1");
     for (stored, uncommitted, answer, expected) in [
-        (vec![version(5)], vec![], Err("no answer".to_owned()), "no answer"),
+        (vec![version(5)], vec![], Err(Error::DataDir("no answer".to_owned())), "no answer"),
         (vec![version(0)], vec![], Ok(RUNNING), "has no version yet"),
         (vec![version(3)], vec![], Ok(RUNNING), "version is 3.3.0"),
         (vec![version(5)], vec![key], Ok(RUNNING), "only etcd can apply it"),

@@ -73,6 +73,15 @@ impl<T> Wanted<T> {
     }
 }
 
+/// Why a checkpoint cannot be copied from the journal to the local disk.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum CheckpointFetchError {
+    #[error(transparent)]
+    Journal(#[from] Fault),
+    #[error("{}", .0.0)]
+    Spool(#[from] transport::UnreadableSnapshot),
+}
+
 impl Checkpoints {
     /// Requests a checkpoint if the head after an append of this member shows that one is due.
     pub(crate) fn note_append(&self, fence: Fence, head: &Head) {
@@ -159,7 +168,7 @@ impl Checkpoints {
     }
 
     /// Reads a checkpoint into the spool, and offers it to the node.
-    fn fetch(&self, wanted: Checkpoint) -> Result<(), String> {
+    fn fetch(&self, wanted: Checkpoint) -> Result<(), CheckpointFetchError> {
         let (began, always) = (Instant::now(), || true);
         let mut journal = self.connect(&always);
         let (marker, mut pieces) = match checkpoint::read(&mut journal, wanted) {
@@ -169,7 +178,7 @@ impl Checkpoints {
         let spool = match self.spool.receive(&mut pieces, &|| self.free_space.spare()) {
             Ok(spool) => spool,
             Err(error) => {
-                let Some(fault) = pieces.fault().cloned() else { return Err(error.0) };
+                let Some(fault) = pieces.fault().cloned() else { return Err(error.into()) };
                 return self.unreadable(&mut journal, wanted, &fault);
             }
         };
@@ -188,14 +197,14 @@ impl Checkpoints {
         journal: &mut dyn Journal,
         wanted: Checkpoint,
         fault: &Fault,
-    ) -> Result<(), String> {
+    ) -> Result<(), CheckpointFetchError> {
         let is_other = |head: Option<Head>| head.is_none_or(|head| head.checkpoint != Some(wanted));
         let is_replaced = fault.kind == FaultKind::Damaged && journal.head().is_ok_and(is_other);
         if is_replaced || self.shutdown.has_stopped() {
             return Ok(());
         }
         self.health.failed(fault, JournalAccess::Data);
-        Err(fault.to_string())
+        Err(fault.clone().into())
     }
 
     fn connect<'a>(&'a self, is_wanted: &'a (dyn Fn() -> bool + Sync)) -> DetachedJournal<'a> {

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use self::output::AuditOutput;
+use crate::log::error::LogOutputError;
 
 /// The pause between writes, so that a busy member needs few system calls. A crash loses the
 /// records of this time.
@@ -53,7 +54,7 @@ struct OutputState {
 
 impl AuditWriter {
     /// Opens the outputs, if there are any.
-    pub(crate) fn start(config: &AuditConfig) -> Result<Option<Self>, String> {
+    pub(crate) fn start(config: &AuditConfig) -> Result<Option<Self>, LogOutputError> {
         let mut filter = AuditFilter::default();
         filter.includes_reads = config.includes_reads;
         filter.excluded_prefixes =
@@ -64,13 +65,13 @@ impl AuditWriter {
         let writer = Self { log: Arc::new(AuditLog::new(filter, queues)), outputs };
         for (name, state) in config.outputs.iter().zip(&writer.outputs) {
             let output = AuditOutput::open(name, config.rotation.as_ref())
-                .map_err(|why| format!("--audit-log-outputs: {why}"))?;
+                .map_err(|why| LogOutputError::Audit { why: Box::new(why) })?;
             let (writing, reporting) = (Arc::clone(state), Arc::clone(state));
             let named = |name: &str| thread::Builder::new().name(name.to_owned());
             named("audit-log")
                 .spawn(move || writing.write(output))
                 .and_then(|_| named("audit-drops").spawn(move || reporting.keep_reporting()))
-                .map_err(|error| format!("cannot start the audit log: {error}"))?;
+                .map_err(|error| LogOutputError::AuditThread { error })?;
         }
         Ok(Some(writer).filter(|writer| !writer.outputs.is_empty()))
     }

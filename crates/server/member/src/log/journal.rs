@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use config::LogLevel;
 
+use crate::log::error::LogOutputError;
+
 /// The socket of the journal.
 pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
 
@@ -28,11 +30,11 @@ pub(super) struct Journal {
 
 impl Journal {
     /// Checks that the journal exists. The error has etcd's words.
-    pub(super) fn open(path: &Path) -> Result<Self, String> {
+    pub(super) fn open(path: &Path) -> Result<Self, LogOutputError> {
         let connected = UnixDatagram::unbound().and_then(|socket| socket.connect(path));
         let socket = connected.and_then(|()| UnixDatagram::unbound()).map_err(|error| {
             let (path, error) = (path.display(), go::system_words(&error));
-            format!("can't find journal (dial unixgram {path}: connect: {error})")
+            LogOutputError::Journal { path: path.to_string(), error }
         })?;
         Ok(Self { socket, path: path.to_owned(), identifier: identifier() })
     }
@@ -127,7 +129,7 @@ mod tests {
     fn the_journal_receives_fields() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let path = folder.path().join("socket");
-        let error = Journal::open(&path).expect_err("there is no journal");
+        let error = Journal::open(&path).expect_err("there is no journal").to_string();
         assert!(error.starts_with("can't find journal (dial unixgram /"), "{error}");
         assert!(error.ends_with("socket: connect: no such file or directory)"), "{error}");
 
@@ -144,7 +146,7 @@ mod tests {
         // A journal that was started again has another socket at the same path.
         drop(listener);
         std::fs::remove_file(&path).expect("it exists");
-        journal.send(LogLevel::Info, "a.rs:1", "lost").expect_err("no journal listens");
+        journal.send(LogLevel::Info, "a.rs:1", "lost").expect_err("no journal listens").to_string();
         let listener = UnixDatagram::bind(&path).expect("it is free");
         journal.send(LogLevel::Info, "a.rs:1", "arrives").expect("it is sent");
         let length = listener.recv(&mut buffer).expect("a message was sent");

@@ -21,23 +21,39 @@ const MAKE: Option<MakeJournaled> = Some(|now, config, start, cluster| {
 #[cfg(not(feature = "consensus-journal"))]
 const MAKE: Option<MakeJournaled> = None;
 
+/// Why the flags do not describe a member with a journal.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JournalFlagError {
+    #[error("--journal and its flags need --consensus=journal")]
+    OtherConsensus,
+    #[error("--consensus=journal is not compiled in: build with the feature journal-postgres")]
+    NotCompiledIn,
+    #[error("--consensus=journal needs --journal, the journal's URL")]
+    NoUrl,
+    #[error("--journal-checkpoint-bytes must be >0")]
+    ZeroCheckpointBytes,
+    #[error("{flag} cannot be used with --consensus=journal: {why}")]
+    Conflict { flag: String, why: String },
+}
+
 /// The machine for a configuration with a journal; `None` for other configurations.
-pub(super) fn choose(config: &Config) -> Result<Option<MakeJournaled>, String> {
+pub(super) fn choose(config: &Config) -> Result<Option<MakeJournaled>, JournalFlagError> {
     let journal = match (config.consensus.as_deref() == Some(NAME), &config.cluster.journal) {
         (false, None) => return Ok(None),
         (false, Some(_)) => {
-            return Err("--journal and its flags need --consensus=journal".to_owned());
+            return Err(JournalFlagError::OtherConsensus);
         }
         (true, journal) => journal.as_ref().filter(|journal| !journal.location.url.is_empty()),
     };
-    let make = MAKE
-        .ok_or("--consensus=journal is not compiled in: build with the feature journal-postgres")?;
-    let journal = journal.ok_or("--consensus=journal needs --journal, the journal's URL")?;
+    let make = MAKE.ok_or(JournalFlagError::NotCompiledIn)?;
+    let journal = journal.ok_or(JournalFlagError::NoUrl)?;
     if journal.checkpoint_bytes_min == 0 {
-        return Err("--journal-checkpoint-bytes must be >0".to_owned());
+        return Err(JournalFlagError::ZeroCheckpointBytes);
     }
     match contradiction(config) {
-        Some((flag, why)) => Err(format!("{flag} cannot be used with --consensus=journal: {why}")),
+        Some((flag, why)) => {
+            Err(JournalFlagError::Conflict { flag: flag.to_string(), why: why.to_string() })
+        }
         None => Ok(Some(make)),
     }
 }

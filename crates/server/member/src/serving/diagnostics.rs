@@ -40,7 +40,8 @@ impl Diagnostics {
             started.tracers.push(Arc::new(log));
         }
         if let Some(tracing) = &config.tracing {
-            let (tracer, flush) = distributed_tracer(tracing).map_err(BadConfig::Tracing)?;
+            let (tracer, flush) =
+                distributed_tracer(tracing).map_err(|why| BadConfig::Tracing(why.to_string()))?;
             started.tracers.push(tracer);
             started.flush = Some(flush);
             info!("distributed tracing setup enabled");
@@ -56,13 +57,24 @@ impl Diagnostics {
     }
 }
 
+/// Why distributed tracing cannot start.
+#[derive(Debug, thiserror::Error)]
+enum TracingError {
+    #[cfg(feature = "distributed-tracing")]
+    #[error(transparent)]
+    Exporter(#[from] opentelemetry_otlp::ExporterBuildError),
+    #[cfg(not(feature = "distributed-tracing"))]
+    #[error("it is not compiled in: build with the feature distributed-tracing")]
+    NotCompiledIn,
+}
+
 #[cfg(feature = "distributed-tracing")]
-fn distributed_tracer(config: &TracingConfig) -> Result<(Arc<dyn Tracer>, Flush), String> {
+fn distributed_tracer(config: &TracingConfig) -> Result<(Arc<dyn Tracer>, Flush), TracingError> {
     let spans = spans::Spans::start(config)?;
     Ok((Arc::new(spans.clone()), Box::new(|| Box::pin(spans.stop()))))
 }
 
 #[cfg(not(feature = "distributed-tracing"))]
-fn distributed_tracer(_: &TracingConfig) -> Result<(Arc<dyn Tracer>, Flush), String> {
-    Err("it is not compiled in: build with the feature distributed-tracing".to_owned())
+fn distributed_tracer(_: &TracingConfig) -> Result<(Arc<dyn Tracer>, Flush), TracingError> {
+    Err(TracingError::NotCompiledIn)
 }

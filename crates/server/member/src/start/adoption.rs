@@ -33,11 +33,11 @@ impl Conversion {
                 info!("progress" = %progress, "converting the data directory of etcd");
             });
             let mut channels = Some((question, answered));
-            let mut ask = |members: &[Member]| -> Result<Others, String> {
+            let mut ask = |members: &[Member]| -> Result<Others, datadir::Error> {
                 let (question, answered) = channels.take().expect("the conversion asks only once");
                 let asked = question.send(members.to_vec()).ok();
                 let answer = asked.and_then(|()| answered.blocking_recv().ok());
-                answer.ok_or_else(|| "the start was cancelled".to_owned())
+                answer.ok_or_else(|| datadir::Error::DataDir("the start was cancelled".to_owned()))
             };
             adopt_beside(&adoption, &mut ask, &mut tell)
         })?;

@@ -32,12 +32,14 @@ pub(super) async fn carry_out(
                 DataDirState::Engine | DataDirState::Log(_) => occupied("has data, and waits too"),
             })?;
             Event::RoundFinished(
-                presence::discover(config, &connector).await.map_err(Error::Bootstrap)?,
+                presence::discover(config, &connector)
+                    .await
+                    .map_err(|why| Error::Bootstrap(why.to_string()))?,
             )
         }
         Effect::Enlist(contact) => presence::enlist(config, &connector, &contact)
             .await
-            .map_or_else(Event::Declined, |()| Event::Done),
+            .map_or_else(|why| Event::Declined(why.to_string()), |()| Event::Done),
         Effect::ListBackups => match &config.cluster.autopilot.backups {
             #[cfg(feature = "backups")]
             Some(target) => {
@@ -52,7 +54,7 @@ pub(super) async fn carry_out(
         },
         Effect::Draw(founders) => {
             show(occupied("founds the cluster"))?;
-            Event::Drawn(draw(config, founders).map_err(Error::Bootstrap)?)
+            Event::Drawn(draw(config, founders).map_err(|why| Error::Bootstrap(why.to_string()))?)
         }
         #[cfg(feature = "backups")]
         Effect::Restore(founders) => {
@@ -62,17 +64,17 @@ pub(super) async fn carry_out(
             }
             backups::restore(config, &plan.chosen.stores, &founders)
                 .await
-                .map_err(Error::Bootstrap)?;
+                .map_err(|why| Error::Bootstrap(why.to_string()))?;
             Event::Done
         }
         effect => unreachable!("{effect:?} is not of the autopilot"),
     })
 }
 
-fn draw(config: &Config, mut members: Vec<Member>) -> Result<Origin, String> {
+fn draw(config: &Config, mut members: Vec<Member>) -> Result<Origin, urls::BadUrl> {
     let token = pki::new_secret();
     for member in &mut members {
-        let urls = Urls::parse(&member.peer_urls).map_err(|error| error.to_string())?;
+        let urls = Urls::parse(&member.peer_urls)?;
         member.id = ids::founding_member(&urls, &token).0;
     }
     members.sort_by_key(|member| member.id);

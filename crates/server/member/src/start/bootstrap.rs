@@ -27,9 +27,9 @@ pub(super) async fn origin(config: &Config) -> Result<Origin, Error> {
     let own = cluster.get(name).ok_or_else(|| Error::Bootstrap(unknown()))?;
     // As in etcd, only founders are checked. If a member joins, its cluster knows its peer URLs.
     if config.initial_cluster_state == ClusterState::New {
-        check_advertised(config, own).await.map_err(Error::Bootstrap)?;
+        check_advertised(config, own).await.map_err(|why| Error::Bootstrap(why.to_string()))?;
     }
-    check_duplicates(cluster).map_err(Error::Bootstrap)?;
+    check_duplicates(cluster).map_err(|why| Error::Bootstrap(why.to_string()))?;
     let members = datadir::etcd::founders(cluster, &config.initial_cluster_token);
     let own = members.iter().find(|member| member.name == *name).expect("the name is listed");
     let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));
@@ -56,12 +56,38 @@ pub(super) async fn compare(config: &Config, known: Membership) -> Event {
     }
 }
 
+/// Why `--initial-cluster` contradicts the cluster or the other flags. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+enum ClusterFlagMismatch {
+    #[error("member count is unequal")]
+    MemberCount,
+    #[error(
+        "PeerURLs: no match found for existing member ({id}, [{urls}]), last resolver error \
+         ({last_mismatch})"
+    )]
+    UnmatchedMember { id: NodeId, urls: String, last_mismatch: String },
+    #[error("initial cluster {cluster} has duplicate url")]
+    DuplicateUrl { cluster: String },
+    #[error(
+        "--initial-cluster has {listed} but missing from \
+         --initial-advertise-peer-urls={advertised} ({why})"
+    )]
+    NotAdvertised { listed: String, advertised: String, why: UrlMismatch },
+    #[error(
+        "--initial-advertise-peer-urls has {unlisted} but missing from \
+         --initial-cluster={cluster}"
+    )]
+    NotListed { unlisted: String, cluster: String },
+    #[error("failed to resolve {advertised} to match --initial-cluster={cluster} ({why})")]
+    Unresolved { advertised: String, cluster: String, why: UrlMismatch },
+}
+
 /// This member's ID, if each member of the cluster matches one in the flags.
-async fn match_all(config: &Config, known: &Membership) -> Result<NodeId, String> {
+async fn match_all(config: &Config, known: &Membership) -> Result<NodeId, ClusterFlagMismatch> {
     let mut members: Vec<&Member> = known.members.iter().collect();
     members.sort_by_key(|member| member.id);
     if members.len() != config.initial_cluster.len() {
-        return Err("member count is unequal".to_owned());
+        return Err(ClusterFlagMismatch::MemberCount);
     }
     let token = &config.initial_cluster_token;
     let mut listed: Vec<(&String, &Urls)> = config.initial_cluster.iter().collect();
@@ -77,16 +103,15 @@ async fn match_all(config: &Config, known: &Membership) -> Result<NodeId, String
                     matching = Some(at);
                     break;
                 }
-                Err(mismatch) => last_mismatch = mismatch,
+                Err(mismatch) => last_mismatch = mismatch.to_string(),
             }
         }
         let Some(at) = matching else {
-            return Err(format!(
-                "PeerURLs: no match found for existing member ({}, [{}]), last resolver error \
-                 ({last_mismatch})",
-                NodeId(member.id),
-                member.peer_urls.join(" ")
-            ));
+            return Err(ClusterFlagMismatch::UnmatchedMember {
+                id: NodeId(member.id),
+                urls: member.peer_urls.join(" "),
+                last_mismatch,
+            });
         };
         if *listed.remove(at).0 == config.name {
             own = Some(NodeId(member.id));
@@ -113,18 +138,18 @@ fn in_words(known: &Membership) -> String {
     format!("{{ClusterID:{cluster} Members:[{members}] RemovedMemberIDs:[]}}")
 }
 
-fn check_duplicates(cluster: &BTreeMap<String, Urls>) -> Result<(), String> {
+fn check_duplicates(cluster: &BTreeMap<String, Urls>) -> Result<(), ClusterFlagMismatch> {
     let mut seen = BTreeSet::new();
     let mut urls = cluster.values().flat_map(Urls::iter);
     if urls.all(|url| seen.insert(url.as_str())) {
         return Ok(());
     }
-    Err(format!("initial cluster {} has duplicate url", listing(cluster.iter())))
+    Err(ClusterFlagMismatch::DuplicateUrl { cluster: listing(cluster.iter()) })
 }
 
 /// Checks that `--initial-cluster` and `--initial-advertise-peer-urls` have the same URLs for this
 /// member.
-async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), String> {
+async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterFlagMismatch> {
     let (advertised, own) = (config.advertise_peer_urls.to_strings(), listed.to_strings());
     let Err(why) = same_places(&advertised, &own).await else { return Ok(()) };
     let missing = |from: &[String], all: &[String]| {
@@ -136,42 +161,49 @@ async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), String> 
     if !unadvertised.is_empty() {
         let listed: Vec<_> =
             unadvertised.iter().map(|url| format!("{}={url}", config.name)).collect();
-        return Err(format!(
-            "--initial-cluster has {} but missing from --initial-advertise-peer-urls={} ({why})",
-            listed.join(","),
-            advertised.join(",")
-        ));
+        return Err(ClusterFlagMismatch::NotAdvertised {
+            listed: listed.join(","),
+            advertised: advertised.join(","),
+            why,
+        });
     }
     let unlisted = missing(&own, &advertised);
     if !unlisted.is_empty() {
-        return Err(format!(
-            "--initial-advertise-peer-urls has {} but missing from --initial-cluster={cluster}",
-            unlisted.join(",")
-        ));
+        return Err(ClusterFlagMismatch::NotListed { unlisted: unlisted.join(","), cluster });
     }
-    Err(format!(
-        "failed to resolve {} to match --initial-cluster={cluster} ({why})",
-        advertised.join(",")
-    ))
+    Err(ClusterFlagMismatch::Unresolved { advertised: advertised.join(","), cluster, why })
+}
+
+/// Why two lists of URLs do not name the same addresses. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+enum UrlMismatch {
+    #[error(transparent)]
+    Invalid(#[from] urls::BadUrl),
+    #[error("len({one}) != len({other})")]
+    Count { one: String, other: String },
+    #[error("context deadline exceeded")]
+    ResolveTimeout,
+    #[error("resolved urls: {one:?} != {other:?}")]
+    Addresses { one: String, other: String },
 }
 
 /// Checks whether two lists of URLs are equal, either literally or after their host names are
 /// resolved. The error describes the difference in etcd's words.
-async fn same_places(one: &[String], other: &[String]) -> Result<(), String> {
+async fn same_places(one: &[String], other: &[String]) -> Result<(), UrlMismatch> {
     if one.len() != other.len() {
-        return Err(format!("len({}) != len({})", go::quote_each(one), go::quote_each(other)));
+        return Err(UrlMismatch::Count { one: go::quote_each(one), other: go::quote_each(other) });
     }
     if one == other {
         return Ok(());
     }
-    let parsed = |urls| Urls::parse(urls).map_err(|error| error.to_string());
-    let (one, other) = (parsed(one)?, parsed(other)?);
+    let (one, other) = (Urls::parse(one)?, Urls::parse(other)?);
     let both = async { (places(&one).await, places(&other).await) };
-    let (one, other) = time::timeout(RESOLVE_PATIENCE, both)
-        .await
-        .map_err(|_| "context deadline exceeded".to_owned())?;
+    let (one, other) =
+        time::timeout(RESOLVE_PATIENCE, both).await.map_err(|_| UrlMismatch::ResolveTimeout)?;
     match one.iter().zip(&other).find(|(one, other)| one != other) {
-        Some((one, other)) => Err(format!("resolved urls: {one:?} != {other:?}")),
+        Some((one, other)) => {
+            Err(UrlMismatch::Addresses { one: one.to_string(), other: other.to_string() })
+        }
         None => Ok(()),
     }
 }

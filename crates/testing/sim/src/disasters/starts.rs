@@ -131,7 +131,7 @@ impl DisasterRun<'_> {
                     at < PRODUCTION && self.reaches(at, peer) && self.quorum_of(peer).is_some()
                 };
                 Event::QuorumChecked(if (0..PRODUCTION).any(works) {
-                    Err("it works".into())
+                    Err(lifecycle::ForceHazard::QuorumExists("a production machine".into()))
                 } else {
                     Ok(())
                 })

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::{self, Instant};
 
 use super::{Attempts, PAUSE_MIN};
+use crate::LinkError;
 
 /// How long a peer that does not answer takes to fail an attempt.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -13,9 +14,9 @@ async fn time_out(attempts: &Attempts, made: &Cell<u32>) -> Result<(), String> {
     let connect = async {
         made.set(made.get() + 1);
         time::timeout(TIMEOUT, pending::<()>()).await.expect_err("the peer does not answer");
-        Err(format!("attempt {} timed out", made.get()))
+        Err(LinkError::Broken(format!("attempt {} timed out", made.get())))
     };
-    attempts.attempt(connect).await
+    attempts.attempt(connect).await.map_err(|error| error.to_string())
 }
 
 #[tokio::test(start_paused = true)]
@@ -36,7 +37,10 @@ async fn the_pause_after_a_failure_grows_until_the_peer_answers() {
     let attempts = Attempts::default();
     let mut pauses = Vec::new();
     for _ in 0..6 {
-        attempts.attempt(async { Err::<(), _>(String::new()) }).await.expect_err("it fails");
+        attempts
+            .attempt(async { Err::<(), _>(LinkError::NoResponse) })
+            .await
+            .expect_err("it fails");
         let failed = Instant::now();
         attempts.pause().await;
         pauses.push(failed.elapsed().as_millis());
@@ -44,8 +48,8 @@ async fn the_pause_after_a_failure_grows_until_the_peer_answers() {
     assert_eq!(pauses, [100, 200, 400, 800, 1000, 1000]);
     attempts.attempt(async { Ok(()) }).await.expect("it succeeds");
     attempts.succeeded();
-    let failed = attempts.attempt(async { Err::<(), _>("refused".to_owned()) }).await;
-    assert_eq!(failed, Err("refused".to_owned()));
+    let failed = attempts.attempt(async { Err::<(), _>(LinkError::NoUrl) }).await;
+    assert_eq!(failed, Err(LinkError::NoUrl));
     let begin = Instant::now();
     attempts.pause().await;
     assert_eq!(begin.elapsed(), PAUSE_MIN);
@@ -63,7 +67,7 @@ async fn after_a_success_the_others_connect_without_a_pause() {
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_connects_shortens_a_long_pause() {
     let attempts = Attempts::default();
-    let fail = || attempts.attempt(async { Err::<(), _>(String::new()) });
+    let fail = || attempts.attempt(async { Err::<(), _>(LinkError::NoResponse) });
     for _ in 0..4 {
         fail().await.expect_err("it fails");
         attempts.pause().await;

@@ -30,13 +30,16 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const PIECES_PER_SECOND_MIN: u64 = 4;
 
 /// Why an attempt to send a snapshot has failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum TransferError {
     /// No connection was made.
+    #[error("{0}")]
     Unreachable(String),
     /// The connection ended without the peer's verdict.
+    #[error("{0}")]
     Interrupted(String),
     /// The peer has rejected the snapshot, or its source has failed.
+    #[error("{0}")]
     Rejected(String),
 }
 
@@ -76,7 +79,7 @@ pub(crate) fn send<D, F>(
                 warn!(
                     "local-member-id" = %line.local.options.id,
                     "remote-peer-id" = %line.peer.id,
-                    "error" = reason,
+                    "error" = %reason,
                     "failed to send database snapshot"
                 );
                 line.meter.lost(1);
@@ -107,7 +110,7 @@ async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferErr
     line: &Arc<PeerLink<D>>,
     mut snapshot: OutgoingSnapshot,
     transmit: impl Fn(Arc<PeerLink<D>>, OutgoingSnapshot) -> F,
-) -> Result<u64, String> {
+) -> Result<u64, TransferError> {
     // The peer's last offset, and the first interruption since that has advanced.
     let (mut received, mut interruption) = (0, None::<(Instant, String)>);
     loop {
@@ -117,7 +120,9 @@ async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferErr
                 let cause = interruption.as_ref().map_or("", |(_, cause)| cause);
                 let offset = reason.strip_prefix(RESUME_AT).and_then(|it| it.parse().ok());
                 let offset = offset.filter(|offset| *offset != UNKNOWN_OFFSET);
-                let offset = offset.ok_or_else(|| format!("{cause}; cannot resume: {reason}"))?;
+                let offset = offset.ok_or_else(|| {
+                    TransferError::Rejected(format!("{cause}; cannot resume: {reason}"))
+                })?;
                 info!(
                     "remote-peer-id" = %line.peer.id,
                     "received-bytes" = offset,
@@ -132,13 +137,11 @@ async fn transmit_resuming<D: Dialer, F: Future<Output = Result<u64, TransferErr
             }
             Err(TransferError::Unreachable(reason)) if snapshot.resume_at.is_some() => reason,
             Err(TransferError::Interrupted(reason)) => reason,
-            Err(TransferError::Rejected(reason) | TransferError::Unreachable(reason)) => {
-                return Err(reason);
-            }
+            Err(error) => return Err(error),
         };
         let (since, _) = interruption.get_or_insert_with(|| (Instant::now(), reason.clone()));
         if since.elapsed() >= SILENCE_MAX || !line.local.sink.resumes_snapshot(&snapshot.header) {
-            return Err(reason);
+            return Err(TransferError::Interrupted(reason));
         }
         snapshot.resume_at = Some(UNKNOWN_OFFSET);
         time::sleep(RETRY_DELAY).await;
@@ -184,13 +187,17 @@ impl OutgoingSnapshot {
         carry: impl FnOnce(mpsc::Receiver<Piece>) -> F,
     ) -> Result<u64, TransferError>
     where
-        F: Future<Output = Result<Result<(), String>, String>>,
+        F: Future<Output = Result<(), TransferError>>,
     {
         let (pieces, taken) = mpsc::channel(PIECES_AHEAD);
         let rate = local.options.snapshot_bytes_per_second;
         let pump = local.runtime.spawn_blocking(move || self.pump(&pieces, rate));
         // `carry` drops the receiver when it ends. The pump then fails to send, and ends too.
-        let verdict = carry(taken).await.map_err(TransferError::Interrupted)?;
+        let verdict = match carry(taken).await {
+            Ok(()) => Ok(()),
+            Err(TransferError::Rejected(reason)) => Err(reason),
+            Err(broken) => return Err(broken),
+        };
         let reason = match (pump.await, verdict) {
             (Ok(Ok(bytes)), Ok(())) => return Ok(bytes),
             (Err(panic), _) => panic.to_string(),

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use super::words::{shell_word, span};
 use super::{report, without_members};
+use crate::QueryError;
 use crate::doctor::evidence::{Certificates, Evidence, Hashed, PrefixSize, parse_flags};
 use crate::doctor::member_states::{
     Alarm, Implementation, Member, MemberId, MemberState, MemberStatus, Survey,
@@ -142,7 +143,7 @@ fn lost_voters_cost_the_tolerance_and_then_the_quorum() {
     let one = cluster(|members| stop(&mut members[2], MemberState::Down));
     assert_eq!(found(one), ["member-down m3", "no-fault-tolerance m3"]);
     let two = || cluster(|all| all[1..].iter_mut().for_each(|one| stop(one, MemberState::Down)));
-    let lost = Evidence { read: Err("timeout".to_owned()), ..two() };
+    let lost = Evidence { read: Err(QueryError::other("timeout")), ..two() };
     assert_eq!(found(lost), ["quorum-lost m2,m3", "member-down m2", "member-down m3"]);
     // A read has succeeded, so the members are only out of reach from here.
     assert_eq!(found(two()), ["member-down m2", "member-down m3"]);
@@ -198,11 +199,11 @@ fn a_forecast_needs_action_only_after_a_long_interval() {
 #[test]
 fn missing_evidence_is_stated_and_is_no_finding() {
     let evidence = Evidence {
-        has_auth: Err("denied".to_owned()),
-        open_for: Err("denied".to_owned()),
-        prefixes: Err("denied".to_owned()),
-        clients: Err("denied".to_owned()),
-        hashes: vec![(MemberId(1), Err("denied".to_owned()))],
+        has_auth: Err(QueryError::other("denied")),
+        open_for: Err(QueryError::other("denied")),
+        prefixes: Err(QueryError::other("denied")),
+        clients: Err(QueryError::other("denied")),
+        hashes: vec![(MemberId(1), Err(QueryError::other("denied")))],
         ..cluster(|members| stop(&mut members[2], MemberState::Unknown))
     };
     let report = judged(evidence);
@@ -294,7 +295,7 @@ fn a_fault_of_the_journal_is_critical_if_writes_fail() {
             members[1].metrics = Some(page);
             status(&mut members[1]).errors = vec!["the journal fails: why".to_owned()];
         });
-        Evidence { read: Err("timeout".to_owned()), ..evidence }
+        Evidence { read: Err(QueryError::other("timeout")), ..evidence }
     };
     for (kind, words) in [("unreachable", "reached"), ("full", "full"), ("read_only", "read-only")]
     {
@@ -474,7 +475,7 @@ fn a_backup_must_exist_and_be_recent() {
     let on_day = |day: u64| Ok(SystemTime::UNIX_EPOCH + Duration::from_hours(24 * day));
     assert_eq!(check(on_day(999)), None);
     assert_eq!(check(on_day(998)), Some(Check::BackupOld));
-    assert_eq!(check(Err("it is empty".to_owned())), Some(Check::BackupMissing));
+    assert_eq!(check(Err(QueryError::other("it is empty"))), Some(Check::BackupMissing));
 }
 
 #[test]
@@ -553,7 +554,7 @@ fn a_force_flag_is_found_unless_it_acts_once() {
 fn during_a_split_brain_no_other_finding_advises_a_change() {
     let mut evidence = cluster(|members| stop(&mut members[1], MemberState::Down));
     evidence.hashes[2].1 = Ok(Hashed { compacted: 0, revision: 4_000, hash: 8 });
-    evidence.timelines.insert(MemberId(1), Err("denied".into()));
+    evidence.timelines.insert(MemberId(1), Err(QueryError::other("denied")));
     let findings = judged(evidence).findings;
     assert_eq!(findings[0].id, Check::SplitBrain);
     assert!(findings.iter().any(|it| it.id == Check::HashesDiffer), "{findings:?}");

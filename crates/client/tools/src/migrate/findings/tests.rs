@@ -1,6 +1,7 @@
 use proto::etcdserverpb::{Member, StatusResponse};
 
 use super::{Facts, MemberFacts, Program, Severity, V2Keys, findings};
+use crate::QueryError;
 
 /// Three healthy voters with authentication, and just enough space.
 fn cluster(version: &str) -> Facts {
@@ -64,7 +65,9 @@ fn each_obstacle_is_a_problem() {
         facts.members[0].program = Program::Etcd("3.7.1".to_owned());
     });
     assert_found(problem, "downgrade cancel", |facts| facts.is_downgrading = Ok(true));
-    assert_found(problem, "no leader", |facts| facts.has_auth = Err("no leader".to_owned()));
+    assert_found(problem, "no leader", |facts| {
+        facts.has_auth = Err(QueryError::other("no leader"))
+    });
     assert_found(problem, "auth disable", |facts| *facts = cluster("3.4.45"));
     assert_found(problem, "upgrade to 3.5.30", |facts| *facts = cluster("3.5.1"));
     assert_found(problem, "member update", |facts| {
@@ -85,7 +88,7 @@ fn risks_are_warnings() {
     });
     assert_found(warning, "user passwd", |facts| facts.has_users_of_3_4 = Ok(true));
     assert_found(warning, "has users (no leader)", |facts| {
-        facts.has_users_of_3_4 = Err("no leader".to_owned());
+        facts.has_users_of_3_4 = Err(QueryError::other("no leader"));
     });
     assert_found(warning, "--enable-v2", |facts| facts.members[0].v2 = V2Keys::Listed(0));
     assert_found(warning, "has v2 keys", |facts| facts.members[2].v2 = V2Keys::Listed(1));

@@ -8,6 +8,7 @@ use std::path::Path;
 use config::{LogLevel, LogOutput, Rotation};
 
 use crate::log::Output;
+use crate::log::error::LogOutputError;
 
 /// The size of a write. Files are rotated only between writes.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -22,7 +23,10 @@ pub(super) struct AuditOutput {
 
 impl AuditOutput {
     /// Opens an output. A named pipe waits for its reader, so it is opened by the first write.
-    pub(super) fn open(name: &LogOutput, rotation: Option<&Rotation>) -> Result<Self, String> {
+    pub(super) fn open(
+        name: &LogOutput,
+        rotation: Option<&Rotation>,
+    ) -> Result<Self, LogOutputError> {
         let mut output =
             Self { name: name.clone(), rotation: rotation.cloned(), opened: None, is_torn: false };
         if let LogOutput::File(path) = &mut output.name
@@ -34,7 +38,9 @@ impl AuditOutput {
             }
             if found.is_file() {
                 // Rotation must rename the file, and not a link to it.
-                *path = path.canonicalize().map_err(|error| format!("{path:?}: {error}"))?;
+                *path = path
+                    .canonicalize()
+                    .map_err(|error| LogOutputError::Unresolvable { path: path.clone(), error })?;
                 output.is_torn = ends_mid_line(path, found.len());
             }
         }
@@ -82,7 +88,7 @@ impl AuditOutput {
         !path.metadata().is_ok_and(|named| named.ino() == opened.ino())
     }
 
-    fn reopen(&self) -> Result<Output, String> {
+    fn reopen(&self) -> Result<Output, LogOutputError> {
         Output::open(&self.name, self.rotation.as_ref(), OpenOptions::new().mode(0o600))
     }
 }

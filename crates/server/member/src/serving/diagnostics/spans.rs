@@ -41,7 +41,9 @@ pub(super) struct Spans {
 
 impl Spans {
     /// Must be called on a runtime. Connects only when there are spans to send.
-    pub(super) fn start(config: &TracingConfig) -> Result<Self, String> {
+    pub(super) fn start(
+        config: &TracingConfig,
+    ) -> Result<Self, opentelemetry_otlp::ExporterBuildError> {
         let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic();
         let scheme = if config.address.starts_with("unix://") { "" } else { "http://" };
         let exporter = exporter.with_endpoint(format!("{scheme}{}", config.address)).build();
@@ -52,7 +54,7 @@ impl Spans {
         }
         let by_rate = Sampler::TraceIdRatioBased(f64::from(config.samples_per_million) / 1e6);
         let provider = SdkTracerProvider::builder()
-            .with_batch_exporter(Logging(exporter.map_err(|error| error.to_string())?))
+            .with_batch_exporter(Logging(exporter?))
             .with_resource(resource.build())
             .with_sampler(Sampler::ParentBased(Box::new(by_rate)))
             .build();

@@ -11,12 +11,27 @@ use urls::{Url, Urls};
 
 use crate::Config;
 
+/// Why the initial cluster cannot be read from SRV records.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DnsDiscoveryError {
+    #[error(transparent)]
+    InvalidUrl(#[from] urls::BadUrl),
+    #[error(transparent)]
+    Panicked(#[from] tokio::task::JoinError),
+    #[error("cannot find local etcd member {name:?} in SRV records")]
+    NotListed { name: String },
+    #[error("{secure}; {plain}")]
+    NoRecords { secure: String, plain: String },
+    #[error("lookup {host}: {error}")]
+    NoAddress { host: String, error: std::io::Error },
+}
+
 /// The members in the records. This member is recognized by the address of a peer URL. The others
 /// have numbers until they publish their names.
 pub(super) async fn members(
     config: &Config,
     domain: &Domain,
-) -> Result<BTreeMap<String, Urls>, String> {
+) -> Result<BTreeMap<String, Urls>, DnsDiscoveryError> {
     let mut own = BTreeMap::new();
     for url in config.advertise_peer_urls.iter().filter(|url| !url.is_unix()) {
         own.extend(addresses(url).await?.into_iter().map(|address| (address, url)));
@@ -26,7 +41,9 @@ pub(super) async fn members(
     let mut listed = Vec::new();
     for url in records(domain.clone()).await?.iter() {
         // As in etcd, a record that cannot be used is skipped.
-        let Ok(found) = addresses(url).await.inspect_err(|why| skipped(why)) else { continue };
+        let Ok(found) = addresses(url).await.inspect_err(|why| skipped(&why.to_string())) else {
+            continue;
+        };
         let name = match found.iter().find_map(|address| own.get(address)) {
             Some(own) if own.scheme() == url.scheme() => config.name.clone(),
             Some(own) => {
@@ -41,30 +58,32 @@ pub(super) async fn members(
         info!("node" = node, "got bootstrap from DNS for etcd-server");
         listed.push(node);
     }
-    let members = urls::parse_cluster(&listed.join(",")).map_err(|error| error.to_string())?;
+    let members = urls::parse_cluster(&listed.join(","))?;
     if !members.contains_key(&config.name) {
-        return Err(format!("cannot find local etcd member {:?} in SRV records", config.name));
+        return Err(DnsDiscoveryError::NotListed { name: config.name.to_string() });
     }
     Ok(members)
 }
 
 /// The URLs with and without TLS. Most domains have only one kind.
-async fn records(domain: Domain) -> Result<Urls, String> {
+async fn records(domain: Domain) -> Result<Urls, DnsDiscoveryError> {
     let found = spawn_blocking(move || domain.urls(Service::Peers)).await;
-    let urls = match found.map_err(|error| error.to_string())? {
+    let urls = match found? {
         [Ok(secure), Ok(plain)] => [secure, plain].concat(),
         [Ok(urls), Err(why)] | [Err(why), Ok(urls)] => {
             skipped(&why);
             urls
         }
-        [Err(secure), Err(plain)] => return Err(format!("{secure}; {plain}")),
+        [Err(secure), Err(plain)] => return Err(DnsDiscoveryError::NoRecords { secure, plain }),
     };
-    Urls::parse(&urls).map_err(|error| error.to_string())
+    Ok(Urls::parse(&urls)?)
 }
 
-async fn addresses(url: &Url) -> Result<Vec<SocketAddr>, String> {
+async fn addresses(url: &Url) -> Result<Vec<SocketAddr>, DnsDiscoveryError> {
     let found = lookup_host((url.host(), url.port())).await;
-    Ok(found.map_err(|error| format!("lookup {}: {error}", url.host()))?.collect())
+    Ok(found
+        .map_err(|error| DnsDiscoveryError::NoAddress { host: url.host().to_string(), error })?
+        .collect())
 }
 
 fn skipped(why: &str) {

@@ -26,15 +26,28 @@ const BACKOFF_MIN: Duration = Duration::from_secs(2);
 /// The longest pause, as in etcd.
 const BACKOFF_MAX: Duration = Duration::from_secs(256);
 
+/// Why the initial cluster cannot be read from the discovery service.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DiscoveryServiceError {
+    #[error(transparent)]
+    Client(#[from] client::Error),
+    #[error("discovery: invalid peer URL")]
+    InvalidPeerUrl,
+    #[error("{0}")]
+    Rejected(String),
+}
+
 /// Registers this member, and waits until all founders have registered.
-pub(super) async fn members(config: &Config) -> Result<BTreeMap<String, Urls>, String> {
+pub(super) async fn members(
+    config: &Config,
+) -> Result<BTreeMap<String, Urls>, DiscoveryServiceError> {
     info!("Bootstrapping cluster using v3 discovery.");
     let (token, urls) = (&config.cluster.discovery_token, &config.advertise_peer_urls);
     let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
     let client = Client::new(config.cluster.discovery_client.clone());
     let registry = Registry {
         // A member of the service that has lost its leader would never report new founders.
-        client: client.map_err(|error| error.to_string())?.requiring_leader(),
+        client: client?.requiring_leader(),
         key: format!("{root}/members/{}", ids::founding_member(urls, token)),
         value: listing([(&config.name, urls)]),
         root,
@@ -43,13 +56,13 @@ pub(super) async fn members(config: &Config) -> Result<BTreeMap<String, Urls>, S
     loop {
         match registry.step().await {
             Ok(Some(cluster)) => {
-                let members =
-                    urls::parse_cluster(&cluster).map_err(|_| "discovery: invalid peer URL")?;
+                let members = urls::parse_cluster(&cluster)
+                    .map_err(|_| DiscoveryServiceError::InvalidPeerUrl)?;
                 info!("cluster" = cluster, "discovery joined cluster successfully");
                 return Ok(members);
             }
             Ok(None) => backoff = BACKOFF_MIN,
-            Err(Failure::Final(why)) => return Err(why),
+            Err(Failure::Final(why)) => return Err(DiscoveryServiceError::Rejected(why)),
             Err(Failure::Temporary(error)) => {
                 warn!(
                     "error" = %error,

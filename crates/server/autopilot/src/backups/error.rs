@@ -1,0 +1,91 @@
+//! Why a scheduled backup or a restore at startup fails.
+
+use std::io;
+
+/// Why a scheduled backup, a check of its target or a restore at startup fails.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupTaskError {
+    /// The target cannot be read or written.
+    #[error(transparent)]
+    Backup(#[from] backup::Error),
+    /// A local directory cannot be created.
+    #[error(transparent)]
+    Pki(#[from] pki::Error),
+    /// The shared settings are invalid.
+    #[error(transparent)]
+    Settings(#[from] config::SharedSettingError),
+    /// The member's engine cannot be read.
+    #[error(transparent)]
+    Engine(#[from] state::Fault),
+    /// The restored data cannot be written.
+    #[error(transparent)]
+    DataDir(#[from] datadir::Error),
+    /// A thread cannot be started, or a disk cannot be measured.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// This target belongs to another cluster.
+    #[error("{0} has the backups of another cluster or timeline")]
+    ForeignBackups(String),
+    /// Saving to this target would end its encryption.
+    #[error("{0} has encrypted backups; set backup-encrypt-to too, or choose another target")]
+    EncryptedBackups(String),
+    /// The target did not respond in time.
+    #[error("the backup target does not respond")]
+    TargetTimeout,
+    /// The target's name is empty.
+    #[error("the target is empty")]
+    EmptyTarget,
+    /// No target is configured.
+    #[error("no target")]
+    NoTarget,
+    /// Listing the backups took too long.
+    #[error("listing them has timed out")]
+    ListTimeout,
+    /// The target's mount point is listed in this `fstab`, but is not mounted.
+    #[error("{0} is in {1}, but is not mounted")]
+    NotMounted(String, String),
+    /// The target, its former mount point, and the command that overrides this check.
+    #[error(
+        "{0} lacks the backups of this cluster, because {1} is not mounted; to use the directory \
+         without that disk, run `{2}`"
+    )]
+    DiskMissing(String, String, String),
+    /// The backup number or revision to restore is not positive. The field is the flag prefix.
+    #[error("{0}number and {0}rev must be positive")]
+    PointNotPositive(&'static str),
+    /// The time to restore is invalid: the flag prefix, the value and the reason.
+    #[error("{0}time {1:?} {2}")]
+    InvalidTime(&'static str, String, &'static str),
+    /// Both a time and a revision are given. The field is the flag prefix.
+    #[error("{0}time cannot be combined with {0}rev")]
+    TimeWithRevision(&'static str),
+    /// No backup matches the restore flags.
+    #[error("{0}; check --autopilot-restore-*")]
+    NoSuchPoint(backup::Error),
+    /// The target has backups up to this number that a restore would discard.
+    #[error(
+        "--backup-target has backups up to number {0}, which may be of a cluster that was \
+         restored before with these flags; to keep their writes, remove the --autopilot-restore-* \
+         flags; to discard them, restore with --autopilot-restore-from and an empty \
+         --backup-target"
+    )]
+    MayRepeatRestore(u64),
+    /// The restored data cannot be moved out of this directory.
+    #[error("cannot move the data out of {0}: {1}")]
+    Move(String, io::Error),
+    /// This scratch directory cannot be removed.
+    #[error("cannot remove {0}: {1}")]
+    Remove(String, io::Error),
+    /// The scratch directory, its free bytes, and the bytes that a backup needs.
+    #[error(
+        "{0} has {1} free bytes, and a backup needs {2}; see --backup-spill-dir; the Raft log \
+         also grows while a member is down"
+    )]
+    NoSpace(String, u64, u64),
+    /// The caller stopped waiting.
+    #[error("cancelled")]
+    Canceled,
+    /// The backup thread panicked.
+    #[error("the thread for backups has failed")]
+    ThreadFailed,
+}

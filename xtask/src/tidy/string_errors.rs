@@ -1,0 +1,73 @@
+//! Library crates return typed errors, not `Result<_, String>`, so that callers can branch on them.
+
+use syn::spanned::Spanned;
+use syn::visit::{self, Visit};
+use syn::{GenericArgument, PathArguments, PathSegment, Type};
+
+use super::{Complaint, source::Source, workspace::Workspace};
+
+/// The files with released signatures that have a `String` error, and how many each has.
+const RELEASED: [(&str, usize); 6] = [
+    ("crates/etcd/srv/src/domain.rs", 2),
+    ("crates/etcd/tls/src/names.rs", 1),
+    ("crates/etcd/tls/src/parsed.rs", 2),
+    ("crates/server/datadir/src/parts/journal.rs", 2),
+    ("crates/server/member/src/parts/transport.rs", 1),
+    ("crates/server/member/src/program.rs", 2),
+];
+
+pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+    workspace
+        .sources
+        .iter()
+        .filter(|source| is_library(&source.path))
+        .flat_map(check_file)
+        .collect()
+}
+
+fn is_library(path: &str) -> bool {
+    path.starts_with("crates/") && path.contains("/src/") && !path.starts_with("crates/testing/")
+}
+
+fn check_file(source: &Source) -> Vec<Complaint> {
+    let mut found = StringErrorLines(Vec::new());
+    found.visit_file(&source.file);
+    found.0.retain(|line| !source.is_test(*line));
+    let allowed = RELEASED.iter().find(|(path, _)| *path == source.path).map_or(0, |row| row.1);
+    if found.0.len() <= allowed {
+        return Vec::new();
+    }
+    let advice = "a String error: define an error type with thiserror";
+    found.0.into_iter().map(|line| Complaint::at(source, line, advice)).collect()
+}
+
+struct StringErrorLines(Vec<usize>);
+
+impl Visit<'_> for StringErrorLines {
+    fn visit_path_segment(&mut self, segment: &PathSegment) {
+        if segment.ident == "Result"
+            && let PathArguments::AngleBracketed(generics) = &segment.arguments
+            && let Some(GenericArgument::Type(Type::Path(error))) = generics.args.get(1)
+            && error.path.is_ident("String")
+        {
+            self.0.push(segment.span().start().line);
+        }
+        visit::visit_path_segment(self, segment);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_string_as_the_error_type_outside_tests_is_reported() {
+        let text = "fn a() -> Result<String, Error> {}\n\
+                    fn b() -> Option<Result<(), String>> {}\n\
+                    #[cfg(test)]\n\
+                    fn c() -> Result<(), String> {}";
+        let source = Source::parse("crates/a/src/lib.rs", text).expect("the sample is Rust");
+        let places = check_file(&source).into_iter().map(|complaint| complaint.place);
+        assert_eq!(Vec::from_iter(places), ["crates/a/src/lib.rs:2"]);
+    }
+}
