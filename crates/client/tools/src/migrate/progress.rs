@@ -124,15 +124,28 @@ impl Progress {
             let (called, id) = (learner.called(), learner.id);
             return format!("make {called} a voter: `etcdctl member promote {id:x}`");
         }
+        self.next_replacement()
+    }
+
+    /// Names the next member to replace. The state of a mixed cluster does not show in which
+    /// direction it is being migrated, so this gives the step for each.
+    fn next_replacement(&self) -> String {
         // The leader comes last, so that there is only one election.
-        let etcds = members.iter().filter(|member| matches!(member.program, Program::Etcd(_)));
-        match (&self.state, etcds.min_by_key(|member| member.is_leader)) {
-            (ClusterState::Closed, _) => NOTHING.to_owned(),
+        let next_running = |runs: fn(&Program) -> bool| {
+            let running = self.members.iter().filter(|member| runs(&member.program));
+            running.min_by_key(|member| member.is_leader).map(MemberProgress::called)
+        };
+        let forward = match (&self.state, next_running(|it| matches!(it, Program::Etcd(_)))) {
+            (ClusterState::Closed, _) => return NOTHING.to_owned(),
             (ClusterState::OnlyEtcd, Some(member)) => {
-                format!("run `etcdctl migrate check`, then replace {} with etcdd", member.called())
+                format!("run `etcdctl migrate check`, then replace {member} with etcdd")
             }
-            (_, Some(member)) => format!("replace {} with etcdd", member.called()),
-            (_, None) => "run `etcdctl migrate finish`; until then, etcd can come back".to_owned(),
+            (_, Some(member)) => format!("replace {member} with etcdd"),
+            (_, None) => "run `etcdctl migrate finish`".to_owned(),
+        };
+        match next_running(|it| *it == Program::Etcdd) {
+            Some(member) => format!("{forward}; to go back to etcd instead, convert {member}"),
+            None => format!("{forward}; to stay on etcd instead, do nothing"),
         }
     }
 
@@ -247,12 +260,20 @@ mod tests {
     fn the_leader_is_replaced_last_and_then_the_cluster_is_closed() {
         let before = Progress { state: ClusterState::OnlyEtcd, ..cluster(3) };
         assert!(before.next_step().contains("migrate check"));
-        assert_eq!(cluster(2).next_step(), "replace member 2 (m2) with etcdd");
-        assert_eq!(cluster(1).next_step(), "replace member 1 (m1) with etcdd");
+        assert!(cluster(2).next_step().starts_with("replace member 2 (m2) with etcdd;"));
+        assert!(cluster(1).next_step().starts_with("replace member 1 (m1) with etcdd;"));
         assert!(cluster(0).next_step().contains("migrate finish"));
         assert!(cluster(0).obstacles_to_finish().is_empty());
         let after = Progress { state: ClusterState::Closed, ..cluster(0) };
         assert!(after.next_step().starts_with("nothing"));
+    }
+
+    #[test]
+    fn a_mixed_cluster_also_names_the_next_step_of_a_rollback() {
+        let back = "; to go back to etcd instead, convert member";
+        assert!(cluster(0).next_step().ends_with(&format!("{back} 2 (m2)")));
+        assert!(cluster(2).next_step().ends_with(&format!("{back} 3 (m3)")));
+        assert!(cluster(3).next_step().ends_with("; to stay on etcd instead, do nothing"));
     }
 
     #[test]
