@@ -39,7 +39,7 @@ pub(crate) static COMMANDS: [Command; 3] = [
             "remove all members except these; empty allows all",
         ),
         Flag::new("voters", FlagType::Int, "number of voters; the rest are read replicas"),
-        Flag::new("wait", FlagType::Duration, "wait this long until surplus members have left"),
+        Flag::new("wait", FlagType::Duration, "wait this long for promotions and removals"),
     ]),
     Command::new(
         "status",
@@ -224,7 +224,9 @@ pub(super) fn set(call: &Call) -> Result<(), Failure> {
         // The member that answers may be one that leaves.
         let failure = match cluster(call) {
             Ok((registry, members))
-                if has_surplus(&registry, &members) || !members.iter().any(|it| it.is_leader) =>
+                if has_surplus(&registry, &members)
+                    || has_pending_promotion(&registry, &members)
+                    || !members.iter().any(|it| it.is_leader) =>
             {
                 Failure::new(Exit::Error, format!("not done yet: {}", next(&registry, &members)))
             }
@@ -271,6 +273,17 @@ fn drain(call: &Call) -> Result<(), Failure> {
 
 fn voters(members: &[MemberStatus]) -> usize {
     members.iter().filter(|member| member.is_voter).count()
+}
+
+/// Whether a voter is missing, and a running replica can take its place.
+fn has_pending_promotion(registry: &Registry, members: &[MemberStatus]) -> bool {
+    let is_candidate = |member: &MemberStatus| {
+        !member.is_voter
+            && member.answers
+            && member.has_autopilot
+            && !registry.drained.contains(&member.id)
+    };
+    voters(members) < registry.voters as usize && members.iter().any(is_candidate)
 }
 
 fn has_surplus(registry: &Registry, members: &[MemberStatus]) -> bool {

@@ -48,7 +48,9 @@ fn the_number_of_voters_follows_a_command() {
     wait_for_roles(&etcdctl, "m0 m1 m2", "m3 m4");
     let mistyped = ["autopilot", "set", "--members=m0,m1,m2,m3,m4,mm", "--voters=6"];
     wait_for_line(&etcdctl, &mistyped, &["too few members have the wanted names"]);
-    etcdctl.run(&["autopilot", "set", "--voters=5", "--members="]);
+    etcdctl.run(&["autopilot", "set", "--voters=3", "--members=", "--wait=1m"]);
+    let status = etcdctl.run(&["autopilot", "set", "--voters=5", "--wait=1m"]);
+    assert!(status.ends_with("voters: 5, wanted: 5\nnext: nothing\n"), "{status}");
     wait_for_roles(&etcdctl, "m0 m1 m2 m3 m4", "");
     put(&cluster.members[4], "kept");
     cluster.make_leader(4);
