@@ -115,6 +115,19 @@ fn a_quota_of_bytes_allows_shrinking_and_makes_du_exact() {
 }
 
 #[test]
+fn setting_one_limit_warns_that_it_removes_the_other() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.own_etcdctl();
+    let warnings = |line| String::from_utf8(ctl.output(&words(line), "").stderr).expect(line);
+    set(&ctl, "quota set a/ --bytes=1KiB");
+    assert_eq!(warnings("quota set a/ --bytes=2KiB"), "");
+    assert!(warnings("quota set a/ --keys=5").contains("removed the earlier limit --bytes=2048;"));
+    set(&ctl, "limit set ann --watchers=3");
+    let warning = warnings("limit set ann --requests-per-second=9");
+    assert!(warning.contains("removed the earlier limit --watchers=3;"), "{warning}");
+}
+
+#[test]
 fn a_member_that_joins_by_a_snapshot_has_the_quotas() {
     let flags = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
     let mut cluster = Cluster::start_with(1, &flags);

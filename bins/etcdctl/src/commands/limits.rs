@@ -69,8 +69,13 @@ fn set_quota(call: &Call) -> Result<(), Failure> {
     if bytes.or(keys).is_none() {
         return Err(Failure::arguments("quota set needs --bytes or --keys"));
     }
+    let before = limits_before(call, [bytes, keys])?.quotas;
     let mut list =
         send(call, &LimitChange::SetQuota(PrefixQuota::new(prefix.clone(), bytes, keys)))?;
+    if let Some(before) = before.iter().find(|quota| quota.prefix == prefix) {
+        warn_if_removed("bytes", before.bytes_max, bytes);
+        warn_if_removed("keys", before.keys_max, keys);
+    }
     list.quotas.retain(|quota| quota.prefix == prefix);
     show_quotas(call, list)
 }
@@ -92,7 +97,12 @@ fn set_limit(call: &Call) -> Result<(), Failure> {
     if rate.or(watchers).is_none() {
         return Err(Failure::arguments("limit set needs --requests-per-second or --watchers"));
     }
+    let before = limits_before(call, [rate, watchers])?.users;
     let mut list = send(call, &LimitChange::SetUserLimit(UserLimit::new(user, rate, watchers)))?;
+    if let Some(before) = before.iter().find(|limit| limit.user == user) {
+        warn_if_removed("requests-per-second", before.requests_per_second, rate);
+        warn_if_removed("watchers", before.watchers_max, watchers);
+    }
     list.users.retain(|limit| limit.user == user);
     show_limits(call, list)
 }
@@ -106,6 +116,24 @@ fn delete_limit(call: &Call) -> Result<(), Failure> {
     let user = user(call, "delete")?;
     send(call, &LimitChange::DeleteUserLimit(user.to_owned()))?;
     show_deleted(call, "Limits", "user", user.as_bytes())
+}
+
+/// Reads the current limits, unless `set` has both values and so cannot remove one.
+fn limits_before(call: &Call, values: [Option<u64>; 2]) -> Result<LimitList, Failure> {
+    if values.contains(&None) {
+        call.answer(call.client()?.limits())
+    } else {
+        Ok(LimitList::default())
+    }
+}
+
+fn warn_if_removed(flag: &str, before: Option<u64>, after: Option<u64>) {
+    if let (Some(before), None) = (before, after) {
+        eprintln!(
+            "Warning: this removed the earlier limit --{flag}={before}; to keep it, run the \
+             command again with that flag too"
+        );
+    }
 }
 
 fn send(call: &Call, change: &LimitChange) -> Result<LimitList, Failure> {
