@@ -28,10 +28,25 @@ tests:
       - { series: 'etcdd_certificates_expiring{job="expiring",kind="user"}', values: 1+0x40 }
       - { series: 'etcdd_audit_records_dropped_total{job="good",instance="a"}', values: 7+0x40 }
       - { series: 'etcdd_audit_records_dropped_total{job="full",instance="a"}', values: 0+1x40 }
+      - { series: 'etcdd_build_info{job="good",instance="a"}', values: 1+0x40 }
+      - { series: 'up{job="good",instance="a"}', values: 1+0x40 }
+      - { series: 'etcd_server_has_leader{job="good",instance="a"}', values: 1+0x40 }
+      - { series: 'etcd_server_has_leader{job="good",instance="b"}', values: 0+0x40 }
+      - { series: 'etcdd_build_info{job="minority",instance="a"}', values: 1+0x40 }
+      - { series: 'up{job="minority",instance="a"}', values: 1+0x40 }
+      - { series: 'etcd_server_has_leader{job="minority",instance="a"}', values: 0+0x40 }
+      - { series: 'etcdd_build_info{job="down",instance="a"}', values: 1+0x10 stale }
+      - { series: 'up{job="down",instance="a"}', values: 1+0x10 0+0x29 }
+      - { series: 'etcd_server_has_leader{job="down",instance="a"}', values: 1+0x10 stale }
+      - { series: 'etcdd_build_info{job="retired",instance="a"}', values: 1+0x10 stale }
+      - { series: 'up{job="retired",instance="a"}', values: 1+0x10 stale }
+      - { series: 'up{job="unrelated",instance="a"}', values: 0+0x40 }
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 40m
         exp_samples:
+          - { labels: '{alertname="etcddQuorumLost",job="minority"}', value: 1 }
+          - { labels: '{alertname="etcddQuorumLost",job="down"}', value: 1 }
           - { labels: '{alertname="etcddBackupOld",job="old"}', value: 1 }
           - { labels: '{alertname="etcddBackupMissing",job="none"}', value: 1 }
           - { labels: '{alertname="etcddBackupChainBroken",job="broken"}', value: 1 }

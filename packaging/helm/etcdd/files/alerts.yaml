@@ -2,6 +2,19 @@
 groups:
   - name: etcdd
     rules:
+      # A member that is down reports nothing. So a cluster is recognized by its metrics of the last
+      # day, for as long as Prometheus has targets for it.
+      - alert: etcddQuorumLost
+        expr: |
+          group by (namespace, job) (last_over_time(etcdd_build_info[1d]))
+          and group by (namespace, job) (up)
+          unless max by (namespace, job) (etcd_server_has_leader) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No member of this cluster reports a leader, so the cluster accepts no writes.
+          description: "`etcdctl doctor` shows which members are missing, and how to recover."
+
       # The lowest age counts, because followers learn of a backup later than the leader. A member
       # that has seen no backup shows the time since its start, and is left out.
       - alert: etcddBackupOld
