@@ -197,8 +197,28 @@ impl Parts {
                 "peer URLs {first} and {other} need different transports: use one scheme for all"
             ))),
             None if config.has_default_peer_urls() => Ok(None),
-            None => Ok(name),
+            None => match name {
+                Some(name) if self.transports.get(name).is_none() => {
+                    Err(self.missing_transport(name, first))
+                }
+                _ => Ok(name),
+            },
         }
+    }
+
+    /// The error for a peer URL whose transport is not compiled in.
+    fn missing_transport(&self, name: &str, url: &Url) -> BadConfig {
+        let available = self.transports.names().filter_map(|name| self.transports.get(name));
+        let schemes = available.flat_map(|transport| transport.schemes());
+        let schemes = Vec::from_iter(schemes.map(|scheme| format!("{scheme}://")));
+        let use_others = match schemes.is_empty() {
+            true => String::new(),
+            false => format!("use {} peer URLs, or ", schemes.join(" or ")),
+        };
+        BadConfig::Part(format!(
+            "this build has no transport for the peer URL {url}: {use_others}build with the \
+             feature transport-{name}"
+        ))
     }
 }
 

@@ -126,8 +126,8 @@ fn default_peer_urls_follow_the_transport() {
     assert_eq!(peer_urls(&parts, &[]), over_quic);
     assert_eq!(
         refused(&parts, &["--listen-peer-urls=http://127.0.0.1:2380"]),
-        "--peer-transport=grpc is not compiled in: build with the feature transport-grpc (this \
-         build has quic)"
+        "this build has no transport for the peer URL http://127.0.0.1:2380: use quic:// peer \
+         URLs, or build with the feature transport-grpc"
     );
 }
 
