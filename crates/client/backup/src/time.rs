@@ -188,6 +188,7 @@ mod tests {
         for text in ["2025-10-26 02:30", "2025-03-30 02:30"] {
             assert!(parse(text).is_err_and(|why| why.contains("add an offset")), "{text}");
             assert!(parse(&format!("{text}+01:00")).is_ok(), "{text}");
+            assert!(parse(&format!("{text} -03:30")).is_ok(), "the console's form of {text}");
         }
     }
 }

@@ -148,6 +148,10 @@ export const editing = {
     await dialog.waitFor({ state: "detached" });
     assert.equal(await count("/doomed/"), 0);
     assert.equal(await get("/doomed0"), "kept");
+
+    const undo = await page.locator("code", { hasText: " rollback " }).innerText();
+    await etcdctl([...undo.slice(undo.indexOf("rollback ")).split(" "), "--yes"]);
+    assert.equal(await count("/doomed/"), 31);
   },
 
   async "the keyboard is enough to find and edit a key"(session) {

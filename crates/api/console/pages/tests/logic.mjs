@@ -7,6 +7,7 @@ import { test } from "node:test";
 import { display, fromDisplay, fromText, prefixEnd, quote } from "../src/bytes";
 import { availability, memberState, quorumOf, quorumState } from "../src/cluster/health";
 import { extend } from "../src/cluster/samples";
+import { formatDateTime } from "../src/ui/format";
 import { describe, keyArguments, keysOf, rangeOf } from "../src/users/permission";
 
 const AWKWARD = [
@@ -130,4 +131,16 @@ test("each election is marked once, also if the same member wins", () => {
     ["b", ...members("4")],
   ).map((sample) => sample.elected);
   assert.deepEqual(marks, [undefined, undefined, "b", undefined, "b"]);
+});
+
+test("a time has the offset of the local zone", () => {
+  const time = Date.parse("2026-01-31T00:04:05Z");
+  for (const [zone, expected] of [
+    ["UTC", "2026-01-31 00:04:05 +00:00"],
+    ["Asia/Kolkata", "2026-01-31 05:34:05 +05:30"],
+    ["America/St_Johns", "2026-01-30 20:34:05 -03:30"],
+  ]) {
+    process.env.TZ = zone;
+    assert.equal(formatDateTime(time), expected);
+  }
 });

@@ -5,7 +5,7 @@ import type { ClusterEvent } from "../api/types";
 import { LastBackup } from "../cluster/backup";
 import { useLoad } from "../hooks";
 import { href, useRoute } from "../router";
-import { Badge, type Column, Command, Loaded, Panel, Table, Tabs } from "../ui";
+import { Badge, type Column, Command, formatDateTime, Loaded, Panel, Table, Tabs } from "../ui";
 
 /** Each call asks all members. */
 const EVERY_MS = 5000;
@@ -21,7 +21,7 @@ const KINDS = [
 
 const COLUMNS: Column<ClusterEvent>[] = [
   // This locale writes `2030-01-31 23:59:59`.
-  { title: "Time", cell: (event) => new Date(event.time_ms).toLocaleString("sv-SE") },
+  { title: "Time", cell: (event) => formatDateTime(event.time_ms) },
   { title: "Kind", cell: (event) => <Badge>{event.kind}</Badge> },
   { title: "Event", cell: (event) => <span class="wrap">{event.text}</span> },
   { title: "Reason", cell: (event) => <span class="wrap">{event.reason || "unknown"}</span> },

@@ -9,8 +9,9 @@ import { useInfo } from "../session";
 import { Button, Command, formatSize, formatTime, Loaded, operands, Panel, plural } from "../ui";
 import { Changes } from "./Changes";
 import { DeletedKeys } from "./DeletedKeys";
-import { DeletePrefix } from "./deletion";
+import { DeletePrefix, UndoDeletion } from "./deletion";
 import { Editor } from "./Editor";
+import type { Deletion } from "./kv";
 import { Path, usePlace } from "./place";
 import { clip, covers, ofPrefix } from "./ranges";
 import type { WatchEvent } from "./watch";
@@ -27,6 +28,7 @@ export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
   const info = useInfo();
   const place = usePlace();
   const [dialog, setDialog] = useState<"create" | "delete">();
+  const [deleted, setDeleted] = useState<{ name: string; deletion: Deletion }>();
   const prefix = fromDisplay(name);
   const request = { entries: [{ name: toBase64(prefix), is_prefix: true }], within: info.readable };
   const sizes = useLoad((signal) => call("sizes", request, signal), [name, info.readable]);
@@ -44,6 +46,10 @@ export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
   const created = (key: Uint8Array) => {
     written();
     location.assign(place.select({ key: display(key) }));
+  };
+  const onDeleted = (deletion: Deletion) => {
+    setDeleted({ name, deletion });
+    written();
   };
   const all = isReadable ? "All keys" : "Your keys";
   const actions = (
@@ -69,6 +75,7 @@ export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
             )}
           </Loaded>
           <Command args={["tree", ...operands(prefix)]} />
+          {deleted?.name === name && <UndoDeletion prefix={prefix} deletion={deleted.deletion} />}
         </div>
       </Panel>
       {isReadable && info.mode !== "snapshot" && <DeletedKeys prefix={prefix} />}
@@ -76,7 +83,9 @@ export function PrefixPanel({ name, onWritten, onEvents }: SelectionProps) {
       {dialog === "create" && (
         <Editor name={firstWritable ?? prefix} base={null} onWritten={created} onClose={close} />
       )}
-      {dialog === "delete" && <DeletePrefix prefix={prefix} onWritten={written} onClose={close} />}
+      {dialog === "delete" && (
+        <DeletePrefix prefix={prefix} onDeleted={onDeleted} onClose={close} />
+      )}
     </>
   );
 }

@@ -4,9 +4,17 @@ import { useState } from "preact/hooks";
 import { etcd } from "../api/client";
 import { display, prefixRange } from "../bytes";
 import { useLoad } from "../hooks";
-import { Checkbox, Confirm, Loaded, Notice, operands, plural, TextField } from "../ui";
+import { Checkbox, Command, Confirm, Loaded, Notice, operands, plural, TextField } from "../ui";
 import { Conflict } from "./Editor";
-import { countPrefix, deleteUnchanged, read, swap, swapScript, type Version } from "./kv";
+import {
+  countPrefix,
+  type Deletion,
+  deleteUnchanged,
+  read,
+  swap,
+  swapScript,
+  type Version,
+} from "./kv";
 
 interface DeleteProps {
   onWritten: () => void;
@@ -50,7 +58,13 @@ export function DeleteKey({ base, onWritten, onClose }: DeleteProps & { base: Ve
 /** To delete more keys than fit on a screen, the user has to type the prefix. */
 const CLICK_KEYS_MAX = 20;
 
-export function DeletePrefix({ prefix, onWritten, onClose }: DeleteProps & { prefix: Uint8Array }) {
+interface DeletePrefixProps {
+  prefix: Uint8Array;
+  onDeleted: (deletion: Deletion) => void;
+  onClose: () => void;
+}
+
+export function DeletePrefix({ prefix, onDeleted, onClose }: DeletePrefixProps) {
   const name = display(prefix);
   const [conflicts, setConflicts] = useState(0);
   const [isForced, setForced] = useState(false);
@@ -59,13 +73,12 @@ export function DeletePrefix({ prefix, onWritten, onClose }: DeleteProps & { pre
   const keys = count.data?.keys ?? 0;
   const remove = async () => {
     if (!count.data) return false;
-    if (isForced) {
-      await etcd("kv/deleterange", prefixRange(prefix));
-    } else if (!(await deleteUnchanged(prefix, count.data.revision))) {
-      setConflicts(conflicts + 1);
-      return false;
-    }
-    return onWritten();
+    const deletion = isForced
+      ? await etcd<Deletion>("kv/deleterange", prefixRange(prefix))
+      : await deleteUnchanged(prefix, count.data.revision);
+    if (deletion) return onDeleted(deletion);
+    setConflicts(conflicts + 1);
+    return false;
   };
   return (
     <Confirm
@@ -105,5 +118,21 @@ export function DeletePrefix({ prefix, onWritten, onClose }: DeleteProps & { pre
         <TextField label="Type the prefix to confirm" value={typed} onChange={setTyped} />
       )}
     </Confirm>
+  );
+}
+
+/** Shows the command that restores the keys of a deleted prefix. */
+export function UndoDeletion({ prefix, deletion }: { prefix: Uint8Array; deletion: Deletion }) {
+  // A deletion of no keys creates no revision, so there is nothing to undo.
+  if (!deletion.deleted) return null;
+  const before = BigInt(deletion.header.revision) - 1n;
+  return (
+    <>
+      <Notice>
+        Deleted {plural(deletion.deleted, "key")}. Until the next compaction, this command returns
+        the prefix to its state before the deletion:
+      </Notice>
+      <Command args={["rollback", `--rev=${before}`, ...operands(prefix)]} />
+    </>
   );
 }

@@ -91,12 +91,24 @@ export async function countPrefix(
   return { keys: Number(count ?? 0), revision: header.revision };
 }
 
-/** Deletes a prefix, unless one of its keys was written after the revision. Returns whether it did. */
-export function deleteUnchanged(prefix: Uint8Array, revision: Int64): Promise<boolean> {
+/** Deletes a prefix, unless one of its keys was written after the revision. Returns null then. */
+export async function deleteUnchanged(
+  prefix: Uint8Array,
+  revision: Int64,
+): Promise<Deletion | null> {
   const range = prefixRange(prefix);
   const mod_revision = String(BigInt(revision) + 1n);
   const comparison = { ...range, target: "MOD", result: "LESS", mod_revision };
-  return transact(comparison, { request_delete_range: range });
+  const request = { compare: [comparison], success: [{ request_delete_range: range }] };
+  type Response = { succeeded?: boolean; responses: [{ response_delete_range: Deletion }] };
+  const response = await etcd<Response>("kv/txn", request);
+  return response.succeeded ? response.responses[0].response_delete_range : null;
+}
+
+/** The response to the deletion of a range. */
+export interface Deletion {
+  header: { revision: Int64 };
+  deleted?: Int64;
 }
 
 async function transact(comparison: object, operation: object): Promise<boolean> {

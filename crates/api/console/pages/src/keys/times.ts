@@ -3,6 +3,7 @@
 import { call } from "../api/client";
 import type { Int64 } from "../api/types";
 import { useLoad } from "../hooks";
+import { formatDateTime } from "../ui";
 
 /** Returns a function that formats the time of one of these revisions, if it is known. */
 export function useTimes(revisions: Int64[]): (revision: Int64) => string | undefined {
@@ -13,6 +14,6 @@ export function useTimes(revisions: Int64[]): (revision: Int64) => string | unde
   return (revision) => {
     if (times.error) return "time unavailable";
     const second = times.data?.seconds[revision];
-    return second === undefined ? undefined : new Date(second * 1000).toLocaleString();
+    return second === undefined ? undefined : formatDateTime(second * 1000);
   };
 }

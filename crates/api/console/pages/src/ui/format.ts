@@ -18,9 +18,9 @@ export function formatShort(value: Numeric): string {
   return scaled(Number(value ?? 0), 1000, ["", "k", "M", "G"]);
 }
 
-/** `1.5 MiB` */
+/** `1.5 MB`, in the decimal units of `etcdctl` and of the server's messages. */
 export function formatBytes(bytes: Numeric): string {
-  return scaled(Number(bytes ?? 0), 1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
+  return scaled(Number(bytes ?? 0), 1000, [" B", " kB", " MB", " GB", " TB"]);
 }
 
 /** `0.25 ms`, `12 s`, `3 min`, `5 h`, `40 d` */
@@ -37,6 +37,14 @@ export function formatSeconds(value: Numeric): string {
 /** The local time of day, for a value of `Date.now`. */
 export function formatTime(epochMs: number): string {
   return new Date(epochMs).toLocaleTimeString("en-GB");
+}
+
+/** `2026-01-31 15:04:05 +01:00`, in the browser's time zone. `etcdctl --time` accepts this form. */
+export function formatDateTime(epochMs: number): string {
+  const offsetMs = -new Date(epochMs).getTimezoneOffset() * 60_000;
+  const local = new Date(epochMs + offsetMs).toISOString().slice(0, 19).replace("T", " ");
+  const offset = new Date(Math.abs(offsetMs)).toISOString().slice(11, 16);
+  return `${local} ${offsetMs < 0 ? "-" : "+"}${offset}`;
 }
 
 /** The decimal ID of a member or a lease, in hexadecimal as `etcdctl` writes it. */
