@@ -46,6 +46,7 @@ pub mod suite;
 
 pub use batch::{Batch, Operation, Table};
 /// Another name for [`Projection`].
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use contract::Projection as Part;
 pub use contract::{
     Backend, Bounds, Direction, KEY_BYTES_MAX, Projection, Records, Stats, Step, View,

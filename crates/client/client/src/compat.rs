@@ -31,13 +31,22 @@ impl Client {
     /// [`Error::Refused`], or a connection error or timeout, as in every call. etcd refuses all of
     /// these actions. If the cluster cannot be closed or opened, the code is `FailedPrecondition`,
     /// and the message has the reasons.
+    #[deprecated(since = "0.1.5", note = "use `migrate_status` and its siblings")]
     pub async fn migrate(&self, action: MigrationAction, argument: &str) -> Result<String, Error> {
+        self.send_migration_action(action, argument).await
+    }
+
+    pub(crate) async fn send_migration_action(
+        &self,
+        action: MigrationAction,
+        argument: &str,
+    ) -> Result<String, Error> {
         let request = DowngradeRequest { action: action.number(), version: argument.to_owned() };
         Ok(self.call(request, send!(maintenance.downgrade)).await?.version)
     }
 
     pub(crate) async fn former_migrate_status(&self) -> Result<StatusResponse, Error> {
-        let answer = self.migrate(MigrationAction::Status, "").await?;
+        let answer = self.send_migration_action(MigrationAction::Status, "").await?;
         let member =
             |one: &Value| Some(MemberProgram::named(one["id"].as_u64()?, one["program"].as_str()?));
         read(&answer, |json, status: &mut StatusResponse| {
@@ -53,7 +62,9 @@ impl Client {
         member: u64,
         revision: i64,
     ) -> Result<HashResponse, Error> {
-        let answer = self.migrate(MigrationAction::Hash, &format!("{member} {revision}")).await?;
+        let answer = self
+            .send_migration_action(MigrationAction::Hash, &format!("{member} {revision}"))
+            .await?;
         read(&answer, |json, hashed: &mut HashResponse| {
             hashed.hash = json["hash"].as_u64()?.try_into().ok()?;
             hashed.compacted = json["compacted"].as_i64()?;
@@ -63,10 +74,10 @@ impl Client {
     }
 
     pub(crate) async fn former_migrate_reopen(&self, version: &str) -> Result<String, Error> {
-        match self.migrate(MigrationAction::Reopen, version).await {
+        match self.send_migration_action(MigrationAction::Reopen, version).await {
             // Release 0.1.2 knows no origin.
             Err(Error::Refused { code: Code::InvalidArgument, .. }) if version.is_empty() => {
-                self.migrate(MigrationAction::Reopen, "3.7").await
+                self.send_migration_action(MigrationAction::Reopen, "3.7").await
             }
             answer => answer,
         }

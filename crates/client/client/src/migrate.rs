@@ -45,7 +45,7 @@ impl Client {
     pub async fn migrate_finish(&self) -> Result<(), Error> {
         match self.call(FinishRequest::default(), send!(migrate.migrate_finish)).await {
             Err(error) if is_unknown(&error) => {
-                self.migrate(MigrationAction::Finish, "").await.map(drop)
+                self.send_migration_action(MigrationAction::Finish, "").await.map(drop)
             }
             answer => answer.map(drop),
         }

@@ -22,4 +22,5 @@ pub use unapplied::Unapplied;
 pub use writes::Writes;
 
 // A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::ApplyProgress as Applying;

@@ -56,4 +56,5 @@ pub use status::{PeerState, PeerStatus, Role, Status};
 pub use raftlog::{Marker, TermRun};
 
 // A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::StartMismatch as Misfit;

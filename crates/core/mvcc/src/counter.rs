@@ -63,6 +63,7 @@ impl Reader<'_> {
 
     /// Another name for [`counter`](Self::counter).
     #[must_use]
+    #[deprecated(since = "0.1.5", note = "use `counter`")]
     pub fn tally(&self, keys: &Interval, at: Revision) -> Option<Counter<'_>> {
         self.counter(keys, at)
     }

@@ -88,6 +88,7 @@ pub use usage::Usage;
 /// The name in the first release. Its programs compile unchanged:
 ///
 /// ```
+/// # #![expect(deprecated)]
 /// use backend::Part::{Keys, Records};
 /// use mvcc::{Interval, KEY_BYTES_MAX, Reader, Tally};
 ///
@@ -96,9 +97,12 @@ pub use usage::Usage;
 /// }
 /// assert!(Keys != Records && KEY_BYTES_MAX > 0);
 /// ```
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use counter::Counter as Tally;
 /// The name in the first release.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use tables::PLAIN_KEY_BYTES_MAX as KEY_BYTES_MAX;
 
 // Released names, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{ScannedRecord as Found, SupersededVersion as Former};

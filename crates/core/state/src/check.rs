@@ -7,6 +7,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 // A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::InvalidRequest as Invalid;
 
 /// Why a request is invalid.

@@ -111,6 +111,7 @@ pub use lease::{Config as LeaseConfig, Remaining, Renewal};
 pub use mvcc::{Budget, Snapshot};
 
 // Released names, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{
     AuthCommandReport as Managed, CommandKind as Kind, CommonVersion as Common,
     JoinParallel as Together,

@@ -74,4 +74,5 @@ pub use stored::{PendingResponse, Span, StoredEvents};
 pub use mvcc::Event as KeyEvent;
 
 // Released names, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{RevisionEvents as Picked, WantedChanges as Wanted};

@@ -61,4 +61,5 @@ pub use recovery_files::RecoveryFiles;
 pub use times_file::TimesFile;
 
 // A released name, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::PartKind as Kind;

@@ -140,6 +140,7 @@ impl Handle {
 
     /// Another name of [`metrics`](Self::metrics).
     #[must_use]
+    #[deprecated(since = "0.1.5", note = "use `metrics`")]
     pub fn figures(&self) -> &Metrics {
         self.metrics()
     }
@@ -200,6 +201,7 @@ impl Handle {
     /// # Errors
     ///
     /// When the request is refused, or when its outcome is unknown.
+    #[deprecated(since = "0.1.5", note = "use `execute`")]
     pub fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let verdict = self.execute(command);
         async move { Ok(verdict.await?.try_into()?) }
@@ -488,6 +490,7 @@ impl Handle {
     /// # Errors
     ///
     /// When that function fails.
+    #[deprecated(since = "0.1.5", note = "use `repair_member`")]
     pub async fn repair(&self, member: NodeId) -> Result<(), Unrepaired> {
         Ok(self.repair_member(member).await?)
     }
@@ -571,6 +574,7 @@ impl Handle {
     }
 
     /// The released form of [`stopped`](Self::stopped).
+    #[deprecated(since = "0.1.5", note = "use `stopped`")]
     pub async fn ended(&self) -> Ending {
         self.stopped().await.into()
     }
@@ -585,6 +589,6 @@ impl Handle {
     /// Returns why the member ended. If it had failed before, that is the earlier reason.
     pub async fn stop(&self) -> Ending {
         self.0.stop().await;
-        self.ended().await
+        self.stopped().await.into()
     }
 }

@@ -108,6 +108,7 @@ pub use upkeep::{Checks, RepairError};
 pub use upkeep::{Incident, Introduction, SteeringConfig, UpgradeAction};
 
 // The names under which these items were released.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{
     DiskSpace as Room, DurationsByKind as ByKind, KeyspaceHash as Hashed, LeaderStatus as Leading,
     LeaseKeys as Keys, MeasureSpace as Look, Metrics as Figures, TimeoutCause as Cause,

@@ -51,4 +51,5 @@ pub use unread::RequestBody;
 pub use workers::Workers;
 
 // Released names, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{IncomingTunnels as Visitors, Tunnel as Passage};

@@ -95,4 +95,5 @@ pub use tls;
 pub use urls::{Scheme, Url};
 
 // Released names, which programs may still use.
+#[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};

@@ -357,7 +357,7 @@ impl Kv {
         let done = published.wait_for(|state| state.snapshot.store().finished >= revision);
         tokio::select! {
             done = done => done.map(|_| ()).map_err(|_| error::stopped()),
-            _ = self.shared.handle.ended() => Err(error::stopped()),
+            _ = self.shared.handle.stopped() => Err(error::stopped()),
         }
     }
 

@@ -49,7 +49,7 @@ impl Snapshots {
             let sent = tokio::select! {
                 sent = service.download(&to_client) => sent,
                 status = end.wait() => Err(status),
-                _ = service.shared.handle.ended() => Err(error::stopped()),
+                _ = service.shared.handle.stopped() => Err(error::stopped()),
                 () = to_client.closed() => Err(Status::cancelled("context canceled")),
             };
             sent.inspect_err(|status| {

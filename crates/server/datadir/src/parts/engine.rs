@@ -62,10 +62,12 @@ pub trait EnginePart: Send + Sync {
 
     /// Whether the engine's data survives the end of the process.
     fn is_durable(&self) -> bool {
+        #[expect(deprecated, reason = "an implementation may override only the older method")]
         self.keeps()
     }
 
     /// The released name of [`is_durable`](Self::is_durable), which calls this method by default.
+    #[deprecated(since = "0.1.5", note = "use `is_durable`")]
     fn keeps(&self) -> bool {
         true
     }

@@ -2,7 +2,7 @@
 
 use host::testing::ELECTION_TIMEOUT;
 use host::{Cause, Config, Error, Handle, Inline, Keys};
-use state::Outcome;
+use state::Verdict;
 use tokio::time::timeout;
 use units::NodeId;
 
@@ -18,7 +18,7 @@ async fn cluster(adjust: fn(&mut Config)) -> (World, NodeId, Vec<NodeId>) {
     let world = World::with(3, adjust);
     world.network.set_call_timeout(NEVER);
     let first = world.leader().await;
-    within("a lease", world.member(first).propose(grant(TTL_S))).await.expect("it is granted");
+    within("a lease", world.member(first).execute(grant(TTL_S))).await.expect("it is granted");
     for (_, member) in world.running() {
         until_idle(member).await;
     }
@@ -34,8 +34,8 @@ fn patient(config: &mut Config) {
 /// Puts a value, reads, and renews the lease, all at once.
 async fn use_member(member: &Handle, key: &str) {
     let (written, read, renewed) =
-        tokio::join!(member.propose(put(key, "1")), member.linearize(), member.keep_alive(LEASE));
-    assert!(matches!(written, Ok(Outcome::Put(_))), "{written:?}");
+        tokio::join!(member.execute(put(key, "1")), member.linearize(), member.keep_alive(LEASE));
+    assert!(matches!(written, Ok(Verdict::Put(_))), "{written:?}");
     assert_eq!((read, renewed), (Ok(()), Ok(Some(TTL_S))));
 }
 
@@ -64,7 +64,7 @@ async fn requests_at_a_follower_and_at_the_leader_survive_a_cut_and_are_applied_
     assert_eq!(left.map(|left| left.map(|left| left.ttl_s)), Ok(Some(TTL_S)));
     for (_, member) in world.running() {
         // A repeated proposal would precede this one.
-        within("a write", member.propose(put("last", "1"))).await.expect("there is a leader");
+        within("a write", member.execute(put("last", "1"))).await.expect("there is a leader");
     }
     assert_eq!(within("a read", deposed.linearize()).await, Ok(()));
     // The first revision, two puts during the cut, and three after it.

@@ -7,7 +7,7 @@ use std::task::{Context, Waker};
 use backend::{Fault, MemBackend, Table};
 use bytes::Bytes;
 use consensus::{Body, Message as RaftMessage};
-use host::{Ending, Error};
+use host::{Ending, Error, StopReason};
 use node::Intake;
 use prost::Message;
 use state::Published;
@@ -26,8 +26,8 @@ async fn a_log_that_fails_ends_the_member_and_acknowledges_nothing() {
     let fault = raftlog::Fault::Io { doing: "syncing".into(), error: "no such luck".into() };
     world.seats[&one].log.fail(fault.clone());
     let member = world.member(one);
-    assert_eq!(within("an answer", member.propose(put("a", "2"))).await, Err(Error::Stopped));
-    assert_eq!(within("its end", member.ended()).await, Ending::Log(fault));
+    assert_eq!(within("an answer", member.execute(put("a", "2"))).await, Err(Error::Stopped));
+    assert_eq!(within("its end", member.stopped()).await, StopReason::Log(fault));
     world.crash_and_restart(one);
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));
 }
@@ -38,8 +38,8 @@ async fn a_read_that_panics_stops_the_member_with_the_reason() {
     let member = world.member(one);
     let read = member.read(|_| -> Result<(), Fault> { unreachable!("it was reached") });
     assert_eq!(within("an answer", read).await, Err(Error::Stopped));
-    match within("its end", member.ended()).await {
-        Ending::Bug(what) => assert!(what.contains("it was reached"), "{what}"),
+    match within("its end", member.stopped()).await {
+        StopReason::Bug(what) => assert!(what.contains("it was reached"), "{what}"),
         ending => unreachable!("{ending:?}"),
     }
     world.crash_and_restart(one);
@@ -52,8 +52,8 @@ async fn an_engine_that_fails_ends_the_member_and_the_others_go_on() {
     let fault = Fault::Io { doing: "writing".into(), error: "no such luck".into() };
     world.seats[&former].engine.fail(fault.clone());
     let member = world.member(former);
-    assert!(within("an answer", member.propose(put("a", "1"))).await.is_err());
-    assert_eq!(within("its end", member.ended()).await, Ending::Engine(fault));
+    assert!(within("an answer", member.execute(put("a", "1"))).await.is_err());
+    assert_eq!(within("its end", member.stopped()).await, StopReason::Engine(fault));
     world.kill(former);
     let stays = world.other_than(former);
     write(world.member(stays), "a", "2").await;
@@ -88,7 +88,7 @@ async fn a_member_that_has_stopped_lets_go_of_its_disks() {
         if round % 2 == 1 {
             expected = Ending::Engine(fault.clone());
             world.seats[&one].engine.fail(fault.clone());
-            assert!(within("an answer", former.propose(put("a", "no"))).await.is_err());
+            assert!(within("an answer", former.execute(put("a", "no"))).await.is_err());
             // The log may contain this put, because only the engine fails. It may also lack the
             // put, because the member may have failed before, at a command of its own.
             possible.push("no".into());

@@ -1,7 +1,7 @@
 //! Full disks: which requests are refused, and which are not.
 
 use host::{Cause, Error, Handle};
-use state::{Command, Outcome, Refusal};
+use state::{Command, Refusal, Verdict};
 use tokio::task::yield_now;
 use units::NodeId;
 
@@ -20,7 +20,7 @@ fn delete(key: &str) -> Command {
 async fn until_refused(handle: &Handle, command: impl Fn() -> Command) {
     within("a refusal", async {
         loop {
-            match handle.propose(command()).await {
+            match handle.execute(command()).await {
                 Err(NO_SPACE) => return,
                 Ok(_) | Err(Error::NoLeader | Error::TimedOut(_)) => yield_now().await,
                 other => panic!("a proposal failed: {other:?}"),
@@ -33,7 +33,7 @@ async fn until_refused(handle: &Handle, command: impl Fn() -> Command) {
 /// Writes as soon as there is room.
 async fn write_with_room(handle: &Handle, key: &str, value: &str) {
     within("room", async {
-        while handle.propose(put(key, value)).await == Err(NO_SPACE) {
+        while handle.execute(put(key, value)).await == Err(NO_SPACE) {
             yield_now().await;
         }
     })
@@ -50,12 +50,12 @@ async fn a_member_whose_disk_fills_up_refuses_what_takes_space() {
     world.seats[&one].disk.fill();
     until_refused(world.member(one), || put("b", "1")).await;
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));
-    let deleted = within("a delete", world.member(one).propose(delete("b"))).await;
-    assert!(matches!(deleted, Ok(Outcome::DeleteRange(_))), "{deleted:?}");
+    let deleted = within("a delete", world.member(one).execute(delete("b"))).await;
+    assert!(matches!(deleted, Ok(Verdict::DeleteRange(_))), "{deleted:?}");
     assert!(!world.seats[&one].disk.has_reserve(), "it was removed");
 
     world.crash_and_restart(one);
-    assert_eq!(world.member(one).propose(put("c", "1")).await, Err(NO_SPACE));
+    assert_eq!(world.member(one).execute(put("c", "1")).await, Err(NO_SPACE));
     assert_eq!(read(world.member(one), "a").await.as_deref(), Some("1"));
 
     world.seats[&one].disk.make_room();

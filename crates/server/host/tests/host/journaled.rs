@@ -7,7 +7,9 @@ use std::time::Duration;
 use backend::{MemBackend, MemDisk};
 use consensus_journal::Journaled;
 use host::testing::config;
-use host::{Ending, Error, Handle, Inbox, Journaling, Parts, Resources, Space, start_journaled};
+use host::{
+    Ending, Error, Handle, Inbox, Journaling, Parts, Resources, Space, StopReason, start_journaled,
+};
 use journal::{FaultKind, Head, Journal, Mishap, Shared};
 use metrics::Page;
 use raftlog::Identity;
@@ -180,7 +182,7 @@ async fn a_member_that_is_cut_off_learns_of_its_expiry() {
     };
     cluster.network.mend();
     let expired = if expired.contains(&one.id) { &one } else { &two };
-    assert_eq!(within("its end", expired.handle.ended()).await, Ending::Removed);
+    assert_eq!(within("its end", expired.handle.stopped()).await, StopReason::Removed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,7 +191,7 @@ async fn a_member_with_the_peer_url_of_a_running_one_is_refused() {
     let one = cluster.join(1).await;
     write(&one.handle, "a", "1").await;
     let two = cluster.start_at(2, 1);
-    let ending = within("its end", two.handle.ended()).await;
+    let ending = within("its end", two.handle.stopped()).await;
     assert!(ending.to_string().contains("already advertises the peer URL"), "{ending}");
     assert_eq!(read(&one.handle, "a").await.as_deref(), Some("1"));
     assert_eq!(one.handle.published().members.current[&one.id].peer_urls, urls(one.id));
@@ -202,7 +204,7 @@ async fn a_member_stops_after_a_loss_and_keeps_the_lost_writes() {
     let saved = cluster.journal.save();
     write(&one.handle, "lost", "1").await;
     cluster.journal.restore(saved);
-    let ending = within("its end", one.handle.ended()).await;
+    let ending = Ending::from(within("its end", one.handle.stopped()).await);
     assert!(ending.is_journal_loss(), "{ending}");
     assert!(ending.to_string().contains("database has lost acknowledged entries"), "{ending}");
     assert_eq!(within("a stop", one.handle.stop()).await, ending);
@@ -237,9 +239,9 @@ async fn a_full_or_read_only_journal_refuses_requests_until_it_works() {
     {
         write(handle, "a", "1").await;
         cluster.journal.set_mishap(mishap);
-        assert!(handle.propose(put("b", "1")).await.is_err());
+        assert!(handle.execute(put("b", "1")).await.is_err());
         assert_eq!(poll("a refusal", || handle.journal_refusal()).await, kind);
-        assert_eq!(handle.propose(put("refused", "1")).await, Err(Error::NoLeader));
+        assert_eq!(handle.execute(put("refused", "1")).await, Err(Error::NoLeader));
         assert_eq!(handle.linearize().await, Err(Error::NoLeader));
         cluster.journal.set_mishap(Mishap::None);
         poll("the fault's end", || handle.journal_fault().is_none().then_some(())).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use host::{Cause, Error, Handle, Inline, Keys};
 use node::LAG_MAX;
-use state::{Command, Level, Outcome, Published, Refusal, TABLES};
+use state::{Command, Level, Published, Refusal, TABLES, Verdict};
 use tokio::task::JoinSet;
 use units::{LeaseId, NodeId};
 
@@ -30,9 +30,9 @@ pub(crate) fn grant(ttl_s: i64) -> Command {
 async fn grant_with_key(world: &World, at: NodeId, ttl_s: i64) {
     within("a key with a lease", async {
         loop {
-            let granted = world.member(at).propose(grant(ttl_s)).await;
-            assert!(matches!(granted, Ok(Outcome::LeaseGrant(_))), "{granted:?}");
-            match world.member(at).propose(put_with("leased", "1", LEASE)).await {
+            let granted = world.member(at).execute(grant(ttl_s)).await;
+            assert!(matches!(granted, Ok(Verdict::LeaseGrant(_))), "{granted:?}");
+            match world.member(at).execute(put_with("leased", "1", LEASE)).await {
                 Ok(_) => return,
                 Err(error) => assert_eq!(error, Error::Refused(Refusal::LeaseNotFound)),
             }
@@ -168,10 +168,10 @@ async fn a_keep_alive_that_comes_too_late_waits_for_the_end() {
 const THREADS: Inline = Inline { apply: false, keep: false };
 
 /// Starts this many puts.
-fn puts(member: &Handle, count: u64) -> JoinSet<Result<Outcome, Error>> {
+fn puts(member: &Handle, count: u64) -> JoinSet<Result<Verdict, Error>> {
     let put = |_| {
         let member = member.clone();
-        async move { member.propose(put("a", "1")).await }
+        async move { member.execute(put("a", "1")).await }
     };
     (0..count).map(put).collect()
 }
@@ -183,7 +183,7 @@ async fn until_behind(member: &Handle, entries: u64) {
 }
 
 /// Revokes the lease while so many entries wait to be applied that a put is refused.
-async fn revoke_under_load(world: World) -> Result<Outcome, Error> {
+async fn revoke_under_load(world: World) -> Result<Verdict, Error> {
     let one = world.leader().await;
     let (member, stall) = (world.member(one), &world.seats[&one].stall);
     grant_with_key(&world, one, TTL_S).await;
@@ -191,11 +191,11 @@ async fn revoke_under_load(world: World) -> Result<Outcome, Error> {
     stall.begin();
     let puts = puts(member, LAG_MAX + 1);
     until_behind(member, LAG_MAX + 1).await;
-    assert_eq!(member.propose(put("a", "2")).await, Err(Error::TooManyRequests));
+    assert_eq!(member.execute(put("a", "2")).await, Err(Error::TooManyRequests));
     let mut revoke = Command::default();
     revoke.lease_revoke.get_or_insert_default().id = LEASE.0;
     let revoking = member.clone();
-    let mut revoked = tokio::spawn(async move { revoking.propose(revoke).await });
+    let mut revoked = tokio::spawn(async move { revoking.execute(revoke).await });
     // An accepted revocation waits for the engine. A refused one is answered at once.
     let accepted = until_behind(member, LAG_MAX + 2);
     let early = tokio::select! {
@@ -222,7 +222,7 @@ async fn an_urgent_revocation_is_accepted_where_a_put_is_refused() {
         config.urgent_revocations = true;
     });
     let revoked = revoke_under_load(urgent).await;
-    assert!(matches!(revoked, Ok(Outcome::LeaseRevoke(_))), "{revoked:?}");
+    assert!(matches!(revoked, Ok(Verdict::LeaseRevoke(_))), "{revoked:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use backend::{Backend, Batch, MemBackend};
 use host::{Ending, Error, Handle, UpgradeAction};
 use proto::etcdserverpb::{DowngradeVersionTestRequest, LeaseGrantRequest};
-use state::{Command, Level, Outcome, Published, TABLES, Version, downgrade_to};
+use state::{Command, Level, Published, TABLES, Verdict, Version, downgrade_to};
 use units::LeaseId;
 
 use crate::world::{World, until, within, write};
@@ -38,7 +38,7 @@ async fn new_commands_are_used_once_all_members_know_them() {
     for (_, member) in world.running() {
         until(member, "a version", |seen: &Published| seen.cluster_version.is_some()).await;
         assert_eq!(member.published().level, Level::FIRST);
-        assert_eq!(member.propose(newest()).await, Err(Error::NotCapable));
+        assert_eq!(member.execute(newest()).await, Err(Error::NotCapable));
     }
     let older = units::NodeId(2);
     world.stop(older).await;
@@ -47,7 +47,7 @@ async fn new_commands_are_used_once_all_members_know_them() {
     finish_upgrade(world.member(older)).await;
     for (_, member) in world.running() {
         until(member, "a level", |seen: &Published| seen.level == Level::NEWEST).await;
-        assert_eq!(member.propose(newest()).await, Ok(Outcome::Done));
+        assert_eq!(member.execute(newest()).await, Ok(Verdict::Done));
     }
     // The level cannot be lowered, so the older program cannot start any more.
     write(world.member(older), "a", "1").await;
@@ -62,7 +62,7 @@ async fn a_downgrade_ends_when_all_members_have_its_version() {
     const TARGET: Version = Version { major: 3, minor: 6, patch: 0 };
     let (mut world, leader) = World::with_leader(2).await;
     until(world.member(leader), "a level", |seen| seen.level == Level::NEWEST).await;
-    assert_eq!(world.member(leader).propose(downgrade_to(Some(TARGET))).await, Ok(Outcome::Done));
+    assert_eq!(world.member(leader).execute(downgrade_to(Some(TARGET))).await, Ok(Verdict::Done));
     world.adjust(|config| {
         config.version = Version { patch: 5, ..TARGET };
         config.checks.downgrade = Some(Duration::from_millis(1));
@@ -96,11 +96,11 @@ async fn the_id_of_a_missing_lease_is_granted_once_all_members_detach_its_keys()
     let lease_grant = Some(LeaseGrantRequest { id: LEASE.0, ttl: 600 });
     let grant = Command { lease_grant, ..Command::default() };
     world.start(id);
-    assert_eq!(world.member(id).propose(grant.clone()).await, Err(Error::NotCapable));
+    assert_eq!(world.member(id).execute(grant.clone()).await, Err(Error::NotCapable));
     world.stop(id).await;
     world.adjust(|_| {});
     world.start(id);
     finish_upgrade(world.member(id)).await;
-    world.member(id).propose(grant).await.expect("it is granted");
+    world.member(id).execute(grant).await.expect("it is granted");
     assert_eq!(state::read::lease_keys(&world.member(id).published(), LEASE), Ok(Vec::new()));
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus::Role;
-use host::{Ending, Error, Handle};
+use host::{Ending, Error, Handle, StopReason};
 use state::{Member, MemberChange, Refusal, Version};
 use units::NodeId;
 
@@ -103,7 +103,7 @@ async fn a_removed_member_ends() {
     all_are_known(&world).await;
     let gone = world.other_than(leader);
     change(&world, leader, MemberChange::Remove { id: gone }).await;
-    assert_eq!(within("its end", world.member(gone).ended()).await, Ending::Removed);
+    assert_eq!(within("its end", world.member(gone).stopped()).await, StopReason::Removed);
     write(world.member(leader), "a", "1").await;
     let refused = world.member(leader).change(MemberChange::Add(member(gone))).await;
     // The id of a removed member is never used again. The change may also be refused because
@@ -117,7 +117,7 @@ async fn a_removed_leader_ends_and_another_one_is_elected() {
     let (mut world, leader) = World::with_leader(3).await;
     all_are_known(&world).await;
     change(&world, leader, MemberChange::Remove { id: leader }).await;
-    assert_eq!(within("its end", world.member(leader).ended()).await, Ending::Removed);
+    assert_eq!(within("its end", world.member(leader).stopped()).await, StopReason::Removed);
     world.kill(leader);
     assert!(matches!(world.try_start(leader), Err(Ending::Removed)), "it cannot come back");
     write(world.member(world.other_than(leader)), "a", "1").await;

@@ -86,10 +86,10 @@ async fn an_open_cluster_logs_only_what_etcd_knows_until_it_is_closed() {
     let standing = world.programs.standings.lock()[&id];
     assert_eq!((standing.open_at, standing.level, standing.floor), (Some([3, 5, 0]), 0, floor));
     let handle = world.member(id);
-    handle.propose(add_role()).await.expect("it needs no level");
+    handle.execute(add_role()).await.expect("it needs no level");
     let role_added = handle.published().applied.index;
-    assert!(matches!(handle.propose(invalid_grant()).await, Err(Error::Refused(_))));
-    assert_eq!(handle.propose(downgrade_to(Some(VERSION))).await, Err(Error::NotCapable));
+    assert!(matches!(handle.execute(invalid_grant()).await, Err(Error::Refused(_))));
+    assert_eq!(handle.execute(downgrade_to(Some(VERSION))).await, Err(Error::NotCapable));
     let moved = MemberChange::Update { id, peer_urls: vec!["quic://member.invalid:1".into()] };
     assert_eq!(handle.change(moved).await, Err(Error::NotCapable));
     assert_eq!(handle.published().applied.index, role_added, "nothing was proposed");
@@ -250,7 +250,7 @@ async fn a_refusal_alone_raises_no_alarm_beside_an_etcd_that_lacks_its_rule() {
     let (world, leader) = reopened(2).await;
     let (handle, peer) = (world.member(leader), world.other_than(leader));
     let alarms = || handle.published().alarms.of(AlarmType::Corrupt);
-    handle.propose(add_role()).await.expect("the role is new");
+    handle.execute(add_role()).await.expect("the role is new");
     world.programs.etcd.lock().insert(peer, [3, 5, 8]);
     assert_eq!(handle.etcd_without(ApplyRule::GrantedRanges), None);
     let named = (peer, "etcd 3.5.8".to_owned());

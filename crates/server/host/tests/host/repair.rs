@@ -31,7 +31,8 @@ async fn the_log_is_not_trimmed_during_a_repair() {
     COPY.begin();
     let repair = async {
         // An election can make an attempt fail for other reasons.
-        while let Err(Unrepaired(why)) = member.repair(id).await {
+        while let Err(why) = member.repair_member(id).await {
+            let why = why.to_string();
             assert!(!why.contains("has replaced entry"), "{why}");
         }
     };
@@ -57,6 +58,7 @@ async fn a_member_without_a_second_engine_refuses_its_repair() {
     // A repair that had begun would fail for another reason, because there is no other voter.
     let world = World::with(1, |_| {});
     let id = world.leader().await;
+    #[expect(deprecated, reason = "the released method must keep working")]
     let Unrepaired(why) = world.member(id).repair(id).await.unwrap_err();
     assert!(why.ends_with(&host::Error::NotCapable.to_string()), "{why}");
 }

@@ -118,8 +118,8 @@ async fn the_leader_does_not_name_the_keys_of_a_lease() {
     let (world, leader) = World::with_leader(1).await;
     let member = world.member(leader);
     until_idle(member).await;
-    member.propose(grant(600)).await.expect("the lease is granted");
-    member.propose(put_with(SECRET, "1", LEASE)).await.expect("the lease exists");
+    member.execute(grant(600)).await.expect("the lease is granted");
+    member.execute(put_with(SECRET, "1", LEASE)).await.expect("the lease exists");
     let mut stranger = Stranger::new(&world, leader);
     for with_keys in [0, 1] {
         stranger.insist(TIME_TO_LIVE, &[LEASE.0.cast_unsigned(), with_keys]).await;

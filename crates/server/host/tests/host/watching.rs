@@ -88,7 +88,7 @@ async fn the_events_of_a_large_revision_are_read_unless_the_caller_is_lazy() {
         let again = PutRequest { key: key.into(), ignore_value: true, ..PutRequest::default() };
         txn.success.push(RequestOp { request: Some(Request::RequestPut(again)) });
     }
-    member.propose(Command { txn: Some(txn), ..Command::default() }).await.expect("it is applied");
+    member.execute(Command { txn: Some(txn), ..Command::default() }).await.expect("it is applied");
     write(member, "a", "evicts the revision from the ring").await;
     let start = member.published().snapshot.revision().0 - 1;
     let lazy = watch(member, start).await.next_lazy().await.expect("it runs");

@@ -11,7 +11,7 @@ use host::testing::{HEARTBEAT, Programs, config};
 use host::{Config, Error, Handle, Inbox, Parts, Space, found, start};
 use raftlog::Identity;
 use raftlog::memory::Disk;
-use state::{Command, Level, Member, Outcome, Published};
+use state::{Command, Level, Member, Published, Verdict};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
 use tokio::time::timeout;
@@ -362,8 +362,8 @@ where
 pub(crate) async fn write(handle: &Handle, key: &str, value: &str) {
     within("a write", async {
         loop {
-            match handle.propose(put(key, value)).await {
-                Ok(Outcome::Put(_)) => return,
+            match handle.execute(put(key, value)).await {
+                Ok(Verdict::Put(_)) => return,
                 Err(Error::NoLeader | Error::TimedOut(_)) => {}
                 other => panic!("a put failed: {other:?}"),
             }

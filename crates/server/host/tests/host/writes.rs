@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use host::{Ending, Error};
-use state::{Command, Outcome, Refusal};
+use host::{Error, StopReason};
+use state::{Command, Refusal, Verdict};
 use units::NodeId;
 
 use crate::world::{World, local, poll, put, read, until, value_in, within, write};
@@ -119,7 +119,7 @@ async fn a_minority_writes_nothing_and_reads_only_the_past() {
     let gone = leading.wait_for(|leading| leading.leadership.leader.is_none());
     drop(within("the leader to be missed", gone).await);
     let member = world.member(alone);
-    let (write, read) = tokio::join!(member.propose(put("a", "3")), member.linearize());
+    let (write, read) = tokio::join!(member.execute(put("a", "3")), member.linearize());
     assert!(matches!(write, Err(Error::NoLeader)), "{write:?}");
     assert!(matches!(read, Err(Error::TimedOut(_))), "{read:?}");
     assert_eq!(local(member, "a").as_deref(), Some("1"));
@@ -141,10 +141,10 @@ async fn a_proposal_waits_until_a_leader_is_elected() {
     let gone = leading.wait_for(|leading| leading.leadership.leader.is_none());
     drop(within("the leader to be missed", gone).await);
     let member = world.member(ONE).clone();
-    let waiting = tokio::spawn(async move { member.propose(put("late", "1")).await });
+    let waiting = tokio::spawn(async move { member.execute(put("late", "1")).await });
     ids[1..].iter().for_each(|id| world.start(*id));
     let outcome = within("the write", waiting).await.expect("it does not panic");
-    assert!(matches!(outcome, Ok(Outcome::Put(_))), "{outcome:?}");
+    assert!(matches!(outcome, Ok(Verdict::Put(_))), "{outcome:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -153,10 +153,10 @@ async fn refusals_reach_their_caller() {
     let member = world.member(ONE);
     let mut revoke = Command::default();
     revoke.lease_revoke.get_or_insert_default().id = 7;
-    let refused = within("an answer", member.propose(revoke)).await;
+    let refused = within("an answer", member.execute(revoke)).await;
     assert_eq!(refused, Err(Error::Refused(Refusal::LeaseNotFound)));
     let large = "x".repeat(2_000_000);
-    let refused = within("an answer", member.propose(put("a", &large))).await;
+    let refused = within("an answer", member.execute(put("a", &large))).await;
     assert_eq!(refused, Err(Error::TooLarge));
 }
 
@@ -166,10 +166,10 @@ async fn a_stopped_member_refuses_requests() {
     let member = world.member(ONE).clone();
     write(&member, "a", "1").await;
     world.stop(ONE).await;
-    assert_eq!(member.propose(put("a", "2")).await, Err(Error::Stopped));
+    assert_eq!(member.execute(put("a", "2")).await, Err(Error::Stopped));
     assert_eq!(member.linearize().await, Err(Error::Stopped));
     assert!(member.watch().is_err());
-    assert_eq!(member.ended().await, Ending::Asked);
+    assert_eq!(member.stopped().await, StopReason::Requested);
     world.start(ONE);
     assert_eq!(read(world.member(ONE), "a").await.as_deref(), Some("1"));
 }
@@ -180,7 +180,7 @@ async fn a_waiting_proposal_fails_when_the_member_stops() {
     world.stop(NodeId(2)).await;
     world.stop(NodeId(3)).await;
     let member = world.member(ONE).clone();
-    let waiting = tokio::spawn(async move { member.propose(put("a", "1")).await });
+    let waiting = tokio::spawn(async move { member.execute(put("a", "1")).await });
     tokio::task::yield_now().await;
     world.stop(ONE).await;
     let outcome = within("an answer", waiting).await.expect("it does not panic");

@@ -84,11 +84,13 @@ pub trait TransportPart: Send + Sync {
         url: &'a Url,
         tls: &'a tls::Settings,
     ) -> OpeningTunnel<'a> {
+        #[expect(deprecated, reason = "an implementation may override only the older method")]
         self.visit_from(local_address, url, tls)
     }
 
     /// The released form of [`open_tunnel`](Self::open_tunnel) without a local address.
     /// [`visit_from`](Self::visit_from) calls it by default.
+    #[deprecated(since = "0.1.5", note = "use `open_tunnel`")]
     fn visit<'a>(&'a self, url: &'a Url, _tls: &'a tls::Settings) -> OpeningTunnel<'a> {
         let scheme = url.scheme();
         let why = format!("{url}: this transport cannot connect to URLs with the scheme {scheme}");
@@ -96,12 +98,14 @@ pub trait TransportPart: Send + Sync {
     }
 
     /// The released name of [`open_tunnel`](Self::open_tunnel), which calls this method by default.
+    #[deprecated(since = "0.1.5", note = "use `open_tunnel`")]
     fn visit_from<'a>(
         &'a self,
         _local_address: Option<IpAddr>,
         url: &'a Url,
         tls: &'a tls::Settings,
     ) -> OpeningTunnel<'a> {
+        #[expect(deprecated, reason = "an implementation may override only the older method")]
         self.visit(url, tls)
     }
 }
@@ -235,9 +239,10 @@ mod quic {
         }
 
         fn visit<'a>(&'a self, url: &'a Url, tls: &'a tls::Settings) -> OpeningTunnel<'a> {
-            self.visit_from(None, url, tls)
+            self.open_tunnel(None, url, tls)
         }
 
+        // `open_tunnel` forwards here, so callers of the deprecated methods reach QUIC too.
         fn visit_from<'a>(
             &'a self,
             local_address: Option<IpAddr>,

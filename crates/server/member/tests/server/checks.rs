@@ -131,6 +131,7 @@ async fn is_named(flags: &[&str]) {
     let c = start(config(2)).await;
     let revision = c.handle().published().snapshot.revision().0;
     let compaction = Some(CompactionRequest { revision, physical: false });
+    #[expect(deprecated, reason = "the released method must keep working")]
     let compact = || a.handle().propose(Command { compaction, ..Command::default() });
     // The command is refused when it has been applied before, or when the alarm is raised.
     within("the compaction", async {
