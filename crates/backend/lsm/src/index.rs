@@ -107,6 +107,7 @@ impl Index {
 
     /// Moves the keys of a full leaf from position `cut` on to a new one.
     fn split<'a>(&mut self, place: usize, cut: usize, key_of: impl Fn(u32) -> &'a [u8]) {
+        assert!(0 < cut && cut < LEAF_KEYS, "a split at {} leaves an empty leaf", cut);
         let lower = &mut self.leaves[place].1;
         lower.len = cut;
         let mut upper = lower.clone();

@@ -215,6 +215,7 @@ impl Memtable {
         seqno: SeqNo,
         places: &mut Vec<([u32; 2], Value)>,
     ) {
+        assert!(places.is_empty(), "{} locations are left from the previous chunk", places.len());
         let mut bytes = Vec::with_capacity(changes.iter().map(length).sum());
         for (table, key, value) in &mut *changes {
             let start = bytes.len();

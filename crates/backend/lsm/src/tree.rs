@@ -215,6 +215,7 @@ impl Tree {
     /// Replaces the active memtable, unless it is empty.
     fn seal(&self) {
         let (manifest, state) = self.lock();
+        assert_eq!(state.memtables.len(), 1, "sealing would drop an unflushed memtable");
         if state.memtables[0].size() > 0 {
             let next = Arc::new(Memtable::new());
             let memtables = vec![next.clone(), state.memtables[0].clone()];
@@ -287,6 +288,10 @@ impl Tree {
         let merged = plan.parts.concat();
         let ids: HashSet<_> = merged.iter().map(|file| file.id()).collect();
         let mut runs = state.runs.clone();
+        debug_assert!(
+            ids.iter().all(|id| runs.iter().flatten().any(|file| file.id() == *id)),
+            "not all merge inputs are in the tree: {ids:?}"
+        );
         runs[plan.lowest].extend(files);
         let runs = stack(runs.into_iter().flatten().filter(|file| !ids.contains(&file.id())));
         manifest.write(&runs)?;
@@ -311,6 +316,7 @@ impl Tree {
     /// Fills an empty tree with records in ascending order and makes them durable.
     pub(crate) fn fill(&self, records: &mut dyn backend::Records) -> Result<(), Fault> {
         assert!(self.state().runs.is_empty(), "only an empty tree can be filled");
+        assert_eq!(self.active_bytes(), 0, "the memtable would hide bulk-loaded records");
         let mut records = FLAT.ascending(records);
         let records = iter::from_fn(|| {
             Some(records.next().transpose()?.map(|(key, value)| {

@@ -120,6 +120,11 @@ impl Solo {
 
     /// The entries from `first` to `last` that fit into `bytes_max`, but at least one.
     fn recent_slice(&self, first: Index, last: Index, bytes_max: usize) -> Vec<Entry> {
+        assert!(
+            first >= self.recent_first(),
+            "entry {first} is not cached; the cache starts at {}",
+            self.recent_first()
+        );
         let skip = (first.0 - self.recent_first().0) as usize;
         let mut bytes = 0;
         self.recent
@@ -192,6 +197,7 @@ impl Solo {
     fn apply(&mut self, entries: Vec<Entry>) -> usize {
         let last = entries.last().expect("a slice of committed entries has at least one").index;
         let bytes = entries.iter().map(weight).sum();
+        assert_eq!(entries[0].index, self.handed.next(), "entries are delivered without gaps");
         self.handed = last;
         self.applying.push_back((last, bytes));
         self.effects.push_back(Effect::Apply { entries });
@@ -239,6 +245,11 @@ impl Consensus for Solo {
         assert!(ticket < self.next_ticket, "{ticket:?} is durable, but it was never used");
         while self.writes.front().is_some_and(|(written, ..)| *written <= ticket) {
             let (_, last, bytes) = self.writes.pop_front().expect("the loop has checked the front");
+            assert!(
+                last >= self.hard_state.commit,
+                "commit index went from {} to {last}",
+                self.hard_state.commit
+            );
             self.hard_state.commit = last;
             self.uncommitted_bytes -= bytes;
         }

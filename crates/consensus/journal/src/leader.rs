@@ -172,6 +172,7 @@ impl Leader {
 
     /// The next write, with the unwritten entries that fit.
     pub(crate) fn batch(&mut self, now: Time) -> Batch {
+        assert!(self.commit <= self.written, "commit {} is above {}", self.commit, self.written);
         let unwritten = self.pending.range((self.written.0 - self.commit.0) as usize..);
         let (entries, _) = fitting(unwritten, BATCH_BYTES_MAX);
         Batch { entries, ..self.beat(now) }
@@ -191,6 +192,7 @@ impl Leader {
         for (from, ticket) in mem::take(&mut self.confirming) {
             self.answer(from, ticket, out);
         }
+        assert!(last >= self.commit, "the commit index went from {} back to {last}", self.commit);
         let entries: Vec<_> = self.pending.drain(..(last.0 - self.commit.0) as usize).collect();
         self.pending_bytes -= entries.iter().map(weight).sum::<usize>();
         (self.commit, self.written) = (last, last);

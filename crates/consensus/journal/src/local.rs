@@ -122,6 +122,7 @@ impl LocalCopy {
     /// Starts to replace the log and the state by a checkpoint.
     pub(crate) fn install(&mut self, marker: Marker, outbox: &mut Outbox) {
         self.write(outbox);
+        debug_assert!(!self.is_installing, "{marker:?} is installed during another installation");
         self.applying.stop();
         self.is_installing = true;
         outbox.push(Effect::InstallSnapshot { marker });

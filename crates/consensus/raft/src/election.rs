@@ -100,6 +100,7 @@ impl Raft {
     fn campaign(&mut self, transfer: bool) {
         let me = self.config.id;
         let state = self.state;
+        assert_eq!(self.installing, None, "a campaign started during a snapshot installation");
         self.state = HardState { term: state.term.next(), vote: Some(me), commit: state.commit };
         self.leader = None;
         self.draw_election_timeout();

@@ -78,6 +78,7 @@ impl Raft {
     /// Tells the leader that the logs match up to `matched`, once these entries are durable.
     pub(crate) fn accept(&mut self, leader: NodeId, matched: Index) {
         self.accepted = self.accepted.max(Position { term: self.state.term, index: matched });
+        assert!(matched <= self.log.last().index, "acknowledging {matched} beyond the log's end");
         let body = Body::AppendAccepted { matched };
         let durable = if planted!(AckBeforeSync) { None } else { self.barrier() };
         self.outbox.send_after(durable, leader, self.state.term, body);

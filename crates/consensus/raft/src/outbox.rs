@@ -64,6 +64,10 @@ impl Outbox {
             *matched = further.max(*matched);
             return;
         }
+        assert!(
+            self.held.back().is_none_or(|(newest, _)| *newest <= write),
+            "a message waits for {write:?}, behind one that waits for a later write"
+        );
         self.held.push_back((write, message));
     }
 

@@ -195,6 +195,12 @@ impl Progress {
 
     /// Records that a message with `entries` entries and the commit index was sent.
     pub(crate) fn sent(&mut self, entries: usize, bytes: usize, commit: Index) {
+        debug_assert!(
+            self.matched < self.next,
+            "matched is {}, next is {}",
+            self.matched,
+            self.next
+        );
         let last = Index(self.next.0 + entries as u64 - 1);
         match &mut self.feeding {
             Feeding::Probe { waiting } | Feeding::Installing { waiting, .. } => {
@@ -209,6 +215,11 @@ impl Progress {
         }
         // A follower commits no entry after the last one of the message.
         self.commit_told = self.commit_told.max(commit.min(last));
+        debug_assert!(
+            self.feeding == Feeding::Replicate || self.inflight.messages.is_empty(),
+            "appends are in flight in {:?}",
+            self.feeding
+        );
         self.nudged = false;
     }
 
@@ -266,6 +277,10 @@ impl Inflight {
     }
 
     fn add(&mut self, last: Index, bytes: usize) {
+        debug_assert!(
+            self.messages.back().is_none_or(|(newest, _)| *newest < last),
+            "the entries up to {last} are already in flight"
+        );
         self.messages.push_back((last, bytes));
         self.bytes += bytes;
     }

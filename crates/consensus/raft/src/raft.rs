@@ -124,6 +124,7 @@ impl Raft {
 
     /// Appends an entry to the log in memory. The next effects write it to disk.
     pub(crate) fn push_entry(&mut self, entry: Entry) {
+        assert_eq!(self.installing, None, "the log grew during a snapshot installation");
         self.unapplied.pushed(&entry);
         self.log.push(entry);
     }
@@ -133,6 +134,7 @@ impl Raft {
     pub(crate) fn truncate(&mut self, last: Index) {
         let commit = self.state.commit;
         assert!(last >= commit, "truncating to {last}, but {commit} is committed");
+        assert!(!self.role.is_leader(), "a leader must not truncate its log (to {last})");
         self.log.truncate(last);
         self.writes.truncated(last);
         self.unapplied.truncated(last);
@@ -186,6 +188,12 @@ impl Raft {
                 self.outbox.push(effect);
             }
         }
+        assert!(
+            self.applying.handed() <= self.state.commit,
+            "entry {} was delivered, but only {} is committed",
+            self.applying.handed(),
+            self.state.commit
+        );
         let bytes_max = self.config.limits.cached_bytes_max;
         if self.log.cached_bytes() > bytes_max.min(SPARE_CACHED_BYTES) {
             // Entries leave the memory only after they are committed and durable.

@@ -161,6 +161,11 @@ impl Raft {
             }
             return;
         }
+        debug_assert!(
+            reads.waiting.back().is_none_or(|newest| newest.0 <= reads.round + 1),
+            "a read waits for a round beyond the one after {}",
+            reads.round
+        );
         let (me, commit) = (self.config.id, self.state.commit);
         if commit < leading.opened && !planted!(ReadBeforeOpened) {
             reads.early.push(question);

@@ -181,6 +181,7 @@ impl Feeder<'_> {
         let previous =
             self.previous(peer).expect("callers have checked that the previous entry is known");
         let (entries, bytes) = fitting(entries, self.limits.message_bytes_max);
+        assert_eq!(previous.index.next(), peer.next, "an append to {id} must start at `next`");
         let commit = self.commit;
         peer.sent(entries.len(), bytes, commit);
         self.outbox.send(id, Some(self.term), Body::Append { previous, entries, commit });

@@ -247,6 +247,10 @@ impl Boundaries {
     }
 
     fn push(&mut self, key: &[u8], intervals: i64) {
+        debug_assert!(
+            self.marks.last().is_none_or(|last| self.bytes[last.begin..] < *key),
+            "the boundary {key:?} is out of order"
+        );
         self.marks.push(Mark { begin: self.bytes.len(), intervals });
         self.bytes.extend_from_slice(key);
     }

@@ -467,6 +467,11 @@ impl Lessor {
 
     fn emit_checkpoints(&mut self, checkpoints: Vec<(LeaseId, i64)>) {
         if !checkpoints.is_empty() {
+            debug_assert!(
+                checkpoints.len() <= CHECKPOINTS_MAX,
+                "a command has {} checkpoints",
+                checkpoints.len()
+            );
             self.effects.push_back(Effect::Checkpoint(checkpoints));
         }
     }
@@ -508,6 +513,10 @@ impl Lessor {
 
     fn schedule_at(&mut self, id: LeaseId, at: Time) {
         let lease = self.leases.get_mut(&id).expect("only leases that exist are scheduled");
+        debug_assert!(
+            self.primary,
+            "only the leader schedules leases, but {id:?} is due at {at:?}"
+        );
         if let Some(former) = lease.wake.replace(at) {
             self.schedule.remove(former, id);
         }
@@ -548,6 +557,7 @@ impl Lease {
 /// Delays deadlines so that at most [`PROMOTED_PER_SECOND`] fall into any second. They must be
 /// sorted.
 fn spread(deadlines: &mut [(Time, LeaseId)]) {
+    debug_assert!(deadlines.is_sorted(), "the deadlines must be sorted");
     for later in PROMOTED_PER_SECOND..deadlines.len() {
         let earliest = deadlines[later - PROMOTED_PER_SECOND].0 + Duration::from_secs(1);
         deadlines[later].0 = deadlines[later].0.max(earliest);

@@ -108,6 +108,11 @@ impl UnderWay {
         while now >= self.remove_from && due.len() < CHECKPOINTS_MAX {
             let Some(id) = self.removals.pop(now) else { break };
             let commands = self.leases.get_mut(&id).expect("a scheduled removal is remembered");
+            debug_assert!(
+                commands.remove_at.is_some_and(|at| at <= now),
+                "the removal for {id:?} is not due at {now:?}: {:?}",
+                commands.remove_at
+            );
             if stored_s(id).is_some_and(|stored_s| stored_s > 0 || commands.checkpoints > 0) {
                 commands.removals = commands.removals.saturating_add(1);
                 commands.remove_at = Some(again);

@@ -255,6 +255,7 @@ struct FirstEvents {
 impl FirstEvents {
     /// `events` must begin with those of the former call.
     fn find<'a>(&mut self, events: &'a [Event], key: &[u8]) -> Option<&'a Event> {
+        assert!(self.indexed <= events.len(), "{} of {} are indexed", self.indexed, events.len());
         for (place, event) in events.iter().enumerate().skip(self.indexed) {
             self.places.entry(event.key.clone()).or_insert(place);
         }

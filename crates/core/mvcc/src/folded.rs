@@ -117,6 +117,7 @@ impl Scan<'_> {
         let mut after = None;
         loop {
             let (records, is_all) = self.sort(beginning, after.as_deref())?;
+            assert!(is_all || !records.is_empty(), "a pass over long keys made no progress");
             for (end, value) in records {
                 let key = [beginning, &end].concat();
                 if self.show(&key, &value) == Step::Stop {

@@ -333,6 +333,12 @@ impl Group {
         }
         let revision = self.newest();
         self.store.revision = revision;
+        assert!(
+            self.has_pieces || self.events.len() == self.changes as usize,
+            "{} changes have {} events",
+            self.changes,
+            self.events.len()
+        );
         self.changes = 0;
         self.ended_bytes += mem::take(&mut self.command_bytes);
         if self.events.is_empty() {

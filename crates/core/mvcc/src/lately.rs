@@ -60,6 +60,10 @@ impl Lately {
 
     /// Adds the creation or the deletion of a key. Revisions must not decrease.
     pub(crate) fn push(&mut self, revision: Revision, created: bool, key: &[u8]) {
+        assert!(
+            self.open.last().is_none_or(|last| last.revision <= revision),
+            "revision {revision} is out of order"
+        );
         self.open.push(Toggle { revision, created, key: key.into() });
     }
 

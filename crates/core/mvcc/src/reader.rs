@@ -86,6 +86,11 @@ pub struct SupersededVersion {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(view: &'a dyn View, store: &'a Store, newest: Revision) -> Self {
+        debug_assert!(
+            newest == store.revision || newest == store.revision.next(),
+            "a reader at revision {newest} has a store at {}",
+            store.revision
+        );
         Self { view, store, newest, heads: None }
     }
 

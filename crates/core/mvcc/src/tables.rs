@@ -191,6 +191,7 @@ pub(crate) fn write_version(
         write_varint(bytes, sub);
         record.write(bytes);
     });
+    debug_assert_eq!(value.len(), links + record.len(), "the computed length must be exact");
     (key, value)
 }
 

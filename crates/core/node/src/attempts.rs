@@ -143,6 +143,11 @@ impl Attempts {
                 self.bytes -= attempt.proposal.payload.data().len();
             }
         }
+        debug_assert!(
+            self.bytes == 0 || self.own.len() + self.forwarded.len() > 0,
+            "{} bytes are counted, but no proposal is tracked",
+            self.bytes
+        );
         in_order(lost)
     }
 
@@ -232,6 +237,11 @@ impl Attempts {
     }
 
     fn remove_forwarded(&mut self, ticket: Ticket) -> Option<Attempt> {
+        debug_assert_eq!(
+            self.fingerprints.len(),
+            self.forwarded.len(),
+            "the payload index is stale"
+        );
         let (_, attempt) = self.forwarded.remove(&ticket)?;
         let data = attempt.proposal.payload.data();
         self.fingerprints.remove(&(fingerprint(data), ticket));

@@ -115,6 +115,11 @@ impl Acceptor {
         if !self.accepts(consensus.leadership(), from, binding) {
             return;
         }
+        debug_assert!(
+            self.held_bytes == 0 || !self.held.is_empty(),
+            "an empty queue counts {} bytes",
+            self.held_bytes
+        );
         let bytes = self.held_bytes + group.bytes();
         // A frame that does not fit is lost, as if the network had lost it.
         if self.held.is_empty() || self.held.len() < FORWARDED_MAX && bytes <= FORWARDED_BYTES_MAX {

@@ -636,6 +636,7 @@ impl Node {
             end.index, index,
             "applied index {index} is not the end of a group that was handed out"
         );
+        assert!(index <= self.committed.index, "applied {index}, committed {:?}", self.committed);
         let was_open = self.is_open();
         self.applied = index;
         self.consensus.applied(self.now, index);
@@ -737,6 +738,10 @@ impl Node {
     }
 
     fn snapshot_received(&mut self, from: NodeId, header: &Bytes, spool: SpoolTicket) {
+        debug_assert_eq!(
+            self.offered, None,
+            "a received snapshot was neither installed nor discarded"
+        );
         let decoded = if self.policy.fetches_snapshots && from == self.id {
             frame::decode_checkpoint(self.id, header)
         } else {
@@ -796,6 +801,7 @@ impl Node {
     }
 
     fn snapshot_taken(&mut self, to: NodeId, marker: &Marker) {
+        debug_assert_eq!(self.taken, None, "an earlier snapshot was neither sent nor dropped");
         self.snapshots.taken(self.now, to, marker.position.index);
         // If the peer still needs the snapshot, `drain` sends it and clears `taken`.
         self.taken = Some(to);
@@ -827,6 +833,11 @@ impl Node {
             any = true;
             match effect {
                 consensus::Effect::Append { ticket, entries, hard_state, sync } => {
+                    debug_assert!(
+                        self.held.is_empty() || self.snapshots.is_installing(),
+                        "{} log writes are deferred, but no snapshot is being installed",
+                        self.held.len()
+                    );
                     self.admission.allowance.appended(&entries);
                     // Entries must wait until the log continues after the snapshot. Later writes
                     // wait behind them to keep their order.
@@ -902,6 +913,7 @@ impl Node {
         };
         let before = self.applying.back().map_or(self.applied, |(end, _)| end.index);
         assert_eq!(first.index, before.next(), "consensus handed out entries with a gap");
+        assert_eq!(before, self.committed.index, "the last batch must end at the committed index");
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         self.committed = Position { term: last.term, index: last.index };
         self.applying.push_back((self.committed, bytes));

@@ -202,6 +202,11 @@ impl Proposals {
 
     /// Counts a proposal that is about to enter the queue.
     fn count_in(&mut self, proposal: &Proposal) {
+        debug_assert!(
+            self.bytes == 0 || !self.queue.is_empty(),
+            "an empty queue has {} bytes",
+            self.bytes
+        );
         self.bytes += proposal.payload.len();
         let lowest = self.lowest.filter(|_| !self.queue.is_empty());
         self.lowest = Some(lowest.map_or(proposal.ticket, |lowest| lowest.min(proposal.ticket)));

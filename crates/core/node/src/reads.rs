@@ -70,6 +70,12 @@ impl Reads {
 
     /// Adds a read. Returns `false` if there are too many.
     pub(crate) fn push(&mut self, ticket: Ticket) -> bool {
+        debug_assert!(
+            self.wanted.len() <= self.held,
+            "{} active reads, but only {} tickets",
+            self.wanted.len(),
+            self.held
+        );
         if self.held >= READS_MAX {
             return false;
         }

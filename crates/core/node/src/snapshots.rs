@@ -69,6 +69,7 @@ impl Snapshots {
         let to = self.wanted.pop_front()?;
         // An earlier snapshot was not enough for this peer.
         self.arrived.remove(&to);
+        debug_assert!(!self.sending.contains_key(&to), "a snapshot is already being sent to {to}");
         self.sending.insert(to, None);
         Some(to)
     }

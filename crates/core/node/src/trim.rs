@@ -192,6 +192,12 @@ impl Trim {
         let limit = limit.map_or(self.durable, |limit| self.durable.min(limit));
         let point = self.next(limit)?;
         assert!(point.position.index <= self.durable, "a trim beyond the engine's durable index");
+        debug_assert!(
+            point.position.index > self.trimmed.position.index,
+            "a trim to {:?} does not advance beyond {:?}",
+            point.position,
+            self.trimmed.position
+        );
         let marker = point.marker();
         self.running = Some(point.clone());
         Some(marker)

@@ -115,6 +115,7 @@ impl LogWriter {
         if !self.is_awaited {
             return Ok(None);
         }
+        assert!(self.unsynced.is_some(), "the node waits for a sync, but no write is unsynced");
         self.log.sync()?;
         Ok(self.synced())
     }

@@ -157,8 +157,10 @@ impl<V: Default> Accounts<V> {
         // because estimates may be too high, and a new account would then wait behind all others.
         let share = estimate.div_ceil(self.ready.len() as u64);
         self.now = (self.now + share).clamp(account.cost, account.cost + estimate);
+        debug_assert!(self.ready.contains(&(account.cost, key)), "account {key} is not ready");
         self.ready.remove(&(account.cost, key));
         account.cost += estimate;
+        debug_assert!(account.waiting > 0, "account {key} is ready, but has no queued request");
         account.waiting -= 1;
         account.running += 1;
         if account.waiting > 0 {

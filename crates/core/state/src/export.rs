@@ -60,6 +60,7 @@ impl Export {
 
     /// Reads the next records of the table. Adds none if the table has ended.
     fn read_ahead(&mut self, table: Table) -> Result<(), Fault> {
+        assert!(self.ahead.is_empty(), "{} records are still buffered", self.ahead.len());
         let mut arena = Arena::new();
         let mut bytes = 0;
         let start = self.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);

@@ -262,6 +262,12 @@ impl Hub {
         let Some(stream) = self.streams.remove(&id) else {
             return;
         };
+        assert!(
+            self.queued.total >= stream.bytes(),
+            "a stream has {} of {} queued bytes",
+            stream.bytes(),
+            self.queued.total
+        );
         self.queued.total -= stream.bytes();
         if let Some(at) = stream.progress_at {
             self.ticks.remove(&(at, id));
@@ -588,6 +594,7 @@ impl Hub {
         let stream = self.streams.get_mut(&key.0).expect("a watcher's stream is open");
         stream.not_live += usize::from(!phase.is_live());
         stream.not_live -= usize::from(!watcher.phase.is_live());
+        assert!(watcher.phase != Phase::Ended, "the ended watcher {key:?} became {phase:?}");
         watcher.phase = phase;
         if matches!(phase, Phase::Ended | Phase::Live { .. }) {
             watcher.kept = Vec::new();
@@ -609,6 +616,7 @@ impl Hub {
         stored: Option<Arc<StoredEvents>>,
     ) {
         let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
+        assert!(watcher.phase != Phase::Ended, "the ended watcher {key:?} was sent events");
         watcher.quiet = false;
         let body = Body::Events(watcher.delivery(picked));
         let response = Response { id: key.1, revision: self.revision, body };

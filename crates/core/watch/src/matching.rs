@@ -67,6 +67,12 @@ impl Matching {
         {
             self.unused += usize::from(watchers.is_empty());
         }
+        debug_assert!(
+            self.unused <= self.ranges.len(),
+            "{} of {} ranges are unused",
+            self.unused,
+            self.ranges.len()
+        );
         if 2 * self.unused > self.ranges.len() {
             self.ranges.retain(|_, watchers| !watchers.is_empty());
             self.fresh = self.ranges.keys().cloned().collect();

@@ -50,6 +50,7 @@ impl Ring {
 
     /// The changes from this revision on, which the ring must [reach](Self::reaches).
     pub(crate) fn from(&self, revision: Revision) -> impl Iterator<Item = &Arc<Changes>> {
+        assert!(self.reaches(revision), "revision {revision} has left the ring");
         let oldest = self.changes.front().map_or(revision, |oldest| oldest.revision);
         let skip = usize::try_from(revision.0 - oldest.0).unwrap_or(usize::MAX);
         self.changes.range(skip.min(self.changes.len())..)

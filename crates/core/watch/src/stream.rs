@@ -86,6 +86,12 @@ impl Stream {
     /// Whether there are watchers, and all have started and received all events up to the newest
     /// revision. The answer takes no longer with many watchers.
     pub(crate) fn is_synced(&self, newest: Revision) -> bool {
+        debug_assert!(
+            self.not_live <= self.watchers.len(),
+            "{} of {} watchers are not live",
+            self.not_live,
+            self.watchers.len()
+        );
         let are_live = self.not_live == 0 || planted!(ProgressTooEarly);
         let have_started = self.future_starts.last().is_none_or(|(start, _)| *start <= newest);
         !self.watchers.is_empty() && are_live && have_started

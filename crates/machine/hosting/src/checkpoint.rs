@@ -108,6 +108,11 @@ impl Pieces<'_> {
     }
 
     fn piece(&mut self) -> Result<Option<Bytes>, Fault> {
+        debug_assert!(
+            self.number <= self.checkpoint.pieces,
+            "read past the end: chunk {}",
+            self.number
+        );
         if self.number == self.checkpoint.pieces {
             let is_complete = self.bytes == self.checkpoint.bytes;
             return if is_complete { Ok(None) } else { Err(self.damaged("its size has changed")) };

@@ -112,6 +112,7 @@ impl Contents {
     /// Removes the entries up to this one, which must be in the store.
     pub(crate) fn trim(&mut self, last: Position) {
         assert!(last.index < self.unwritten, "only written entries are trimmed");
+        assert!(last.index >= self.first, "a trim to {} is below entry {}", last.index, self.first);
         self.before = last;
         self.first = last.index.next();
         if self.first == self.unwritten && self.group.is_empty() {
@@ -147,6 +148,7 @@ impl Contents {
         if from > self.last().index {
             return;
         }
+        assert!(from >= self.first, "a truncation at {from} is below entry {}", self.first);
         self.changes += 1;
         let kept = from.0.saturating_sub(self.unwritten.0);
         self.group.truncate(usize::try_from(kept).expect("counted in memory"));

@@ -131,6 +131,11 @@ impl<S: Store> KeyedLog<S> {
         if contents.group().is_empty() && !self.changed && marker.is_none() {
             return Ok(());
         }
+        assert!(
+            contents.unwritten() <= self.end,
+            "the store ends before entry {}",
+            contents.unwritten()
+        );
         let generation = contents.generation;
         let entries = contents.group().iter();
         let puts = entries

@@ -207,6 +207,7 @@ impl Contents {
     /// `end`.
     pub(crate) fn mark_written(&mut self, places: &[EntryLocation], end: u64) {
         assert_eq!(places.len(), self.group.len(), "a group is written as a whole");
+        assert!(end >= self.last_segment().1, "the end of the written data moved back to {end}");
         self.places.extend(places);
         self.group.clear();
         self.segments.back_mut().expect("there is a segment to write to").1 = end;

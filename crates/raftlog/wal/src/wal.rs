@@ -303,6 +303,7 @@ impl Wal {
     /// segment, or to the beginning of a new one. A new segment gets its name once its content is
     /// durable.
     fn write(&mut self, marker: Option<&Marker>, fresh: Option<Segment>) -> Result<(), Fault> {
+        debug_assert!(self.fault.is_none(), "writing to the WAL after the fault {:?}", self.fault);
         let next = fresh.as_ref().map(|segment| segment.name);
         let (segment, begin, filled) = match fresh {
             None => (Arc::clone(&self.segment), self.end, self.filled),
@@ -357,6 +358,7 @@ impl Wal {
 
     /// Prepares the next segment in the background, so that no sync has to wait for its allocation.
     fn prepare(&mut self) {
+        debug_assert!(self.prepared.is_none(), "the next segment is already being preallocated");
         let (sender, receiver) = sync_channel(1);
         let (directory, bytes) = (self.directory.clone(), self.segment_bytes);
         self.directory.files().in_background(Box::new(move || {

@@ -130,6 +130,7 @@ impl Peers {
     pub(crate) fn connect(&self, transport: Arc<dyn Transport>, peers: Vec<Peer>) {
         let standing = standing(&self.latest.published());
         let mut routes = self.routes.lock();
+        assert!(routes.transport.is_none(), "member {} already has a transport", self.node);
         peers.iter().for_each(|peer| self.log(None, peer));
         routes.peers = peers.into_iter().map(|peer| (peer.id, peer)).collect();
         routes.transport =

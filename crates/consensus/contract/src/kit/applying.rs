@@ -51,6 +51,11 @@ impl ApplyProgress {
         let first = self.handed.next();
         let room = bytes_max.saturating_sub(self.bytes);
         let idle = self.under_way.is_empty();
+        debug_assert!(
+            !idle || self.bytes == 0,
+            "{} bytes are counted, but no batch is in flight",
+            self.bytes
+        );
         if first < log.cache_first() {
             let last = log.cache_first().previous().min(ready);
             return (idle || room > 0).then(|| {

@@ -95,6 +95,12 @@ impl Writes {
         if entries.is_empty() && self.state == *state {
             return None;
         }
+        debug_assert!(
+            self.durable < self.next,
+            "{:?} is durable, but {:?} is next",
+            self.durable,
+            self.next
+        );
         let ticket = self.next;
         // If an earlier write contains this commit index, that write was urgent already.
         let urgent = urgent && self.state.commit != state.commit;

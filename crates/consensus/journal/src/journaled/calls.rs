@@ -261,6 +261,10 @@ impl Journaled {
     fn lead(&mut self) {
         let Position { term, index } = self.local.last();
         let fence = Fence { cluster: self.cluster, term, leader: self.id };
+        assert!(
+            matches!(self.standing, Standing::Elected),
+            "leading term {term} without being elected"
+        );
         let peers = Peers::new(self.now, self.id, self.timing, &self.conf);
         let leader = Leader::new(self.now, self.timing, fence, index, peers);
         self.standing = Standing::Leading(Box::new(leader));

@@ -110,6 +110,7 @@ impl HashCache {
         stale: &[bool],
         end: RevisionKey,
     ) -> Result<Vec<(RevisionKey, CrcSuffix)>, Fault> {
+        assert_eq!(stale.len(), self.blocks.len(), "each block needs a staleness flag");
         let (mut blocks, mut start) = (Vec::new(), RevisionKey::default());
         for (pair, _) in self.blocks.windows(2).zip(stale).filter(|(_, is_stale)| !**is_stale) {
             self.read(reader, start..pair[0].0, &mut blocks)?;

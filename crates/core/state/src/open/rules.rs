@@ -25,6 +25,7 @@ impl Work<'_> {
         command: &Command,
         data: &[u8],
     ) -> Result<Result<Verdict, Refusal>, Halt> {
+        assert_eq!(self.level, Level::FIRST, "etcd's rules apply only at the first level");
         let mut hashed = None;
         let operation = Operation::of(command);
         if known_from(operation) > Level::FIRST {

@@ -176,6 +176,11 @@ impl Work<'_> {
 
     /// Opens a new cluster, and counts the changes that etcd's v2 store has had so far.
     pub(crate) fn open_for_founder(&mut self, version: Version) -> Result<(), Fault> {
+        debug_assert_eq!(
+            (self.level.0, self.open_version),
+            (0, None),
+            "the cluster must be undecided"
+        );
         let record = alloc::format!("{version}").into_bytes();
         self.group.tables_mut().put(CLUSTER, crate::tables::OPEN, record);
         self.open_version = Some(version);

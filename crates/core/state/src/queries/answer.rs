@@ -55,6 +55,7 @@ impl Answering {
             Err(refused) => return Ok(Err(refused.into())),
         };
         let Self::Collected(bytes) = *self else { return Ok(Ok(RangeResponse::default())) };
+        assert!(bytes <= ANSWER_BYTES_MAX, "still collecting at {bytes} bytes");
         let response = range_within(reader, request, at, ANSWER_BYTES_MAX - bytes)?;
         match &response {
             Some(response) => self.count(response.kvs.encoded_len()),

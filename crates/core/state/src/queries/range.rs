@@ -325,6 +325,11 @@ impl<'a> Query<'a> {
 
     /// The request for the records from this key on, after `taken` others.
     fn rest(&self, key: &[u8], taken: usize, at: Revision) -> Box<RangeRequest> {
+        debug_assert!(
+            taken < self.limit,
+            "{taken} records leave nothing of the limit {}",
+            self.limit
+        );
         let mut rest = Box::new(RangeRequest { revision: at.0, ..self.request.clone() });
         match self.order {
             Direction::Ascending => rest.key = Bytes::copy_from_slice(key),

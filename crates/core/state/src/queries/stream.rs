@@ -195,6 +195,7 @@ impl RangeStream {
         // The lowest key above the last one.
         self.request.key = Bytes::from([&last.key()[..], &[0]].concat());
         if let Some(limit) = limit {
+            debug_assert!(chunk.kvs.len() < limit, "a chunk has used up the limit of {limit} keys");
             self.request.limit = wire((limit - chunk.kvs.len()) as u64);
         }
         self.resize(chunk);

@@ -302,6 +302,7 @@ impl Limits {
     }
 
     fn quotas(&self) -> Vec<PrefixQuota> {
+        assert_eq!(self.rules.len(), self.used.len(), "each quota must have a usage");
         self.rules.iter().zip(&self.used).map(|(rule, used)| rule.with(*used)).collect()
     }
 

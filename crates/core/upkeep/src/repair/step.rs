@@ -46,6 +46,7 @@ impl Attempt {
 
     /// Chooses at random, so that one broken member does not make every attempt fail.
     pub(super) fn choose(self, members: &[NodeId]) -> NodeId {
+        assert!(!members.is_empty(), "repair {} has no member to choose from", self.id);
         members[usize::from(self.id.to_be_bytes()[0]) % members.len()]
     }
 }

@@ -134,6 +134,7 @@ impl CompactionHashes {
     /// Waits for the running computation. The member must have ended before, so that no other one
     /// begins.
     pub(crate) async fn close(&self) {
+        debug_assert!(self.shutdown.has_stopped(), "hashing is closed while the member runs");
         self.idle().await;
         self.hashing.close();
     }

@@ -129,6 +129,7 @@ impl Reads {
     /// Waits for the reads that run. The member must have ended before, so that no other read
     /// begins.
     pub(crate) async fn close(&self) {
+        debug_assert!(self.shutdown.has_stopped(), "reads are closed while the member runs");
         let all = u32::try_from(self.running_max).unwrap_or(u32::MAX);
         // This fails if the member was stopped before, because the semaphore is closed then.
         drop(self.running.acquire_many(all).await);

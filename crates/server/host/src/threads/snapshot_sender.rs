@@ -84,6 +84,10 @@ impl SnapshotSender {
 
     /// Waits until only `Peers` holds snapshots. The member must have stopped.
     pub(crate) async fn close(&self) {
+        debug_assert!(
+            self.shutdown.has_stopped(),
+            "the snapshot sender is closed while the member runs"
+        );
         drop(self.negotiations.write().await);
     }
 
